@@ -15,7 +15,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ppp::{v1, v2};
 use roadstead_config::{Config, GatewaySettings, ProxyProtocolVersion};
-use roadstead_dialler::{Addresses, HostKind, look_up};
+use roadstead_dialler::{Addresses, HostKind, connect_in_simulation, look_up};
 use roadstead_http_server::{NODE_TLS_MARK, NodeIdentity};
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_util::{BUFFERS, Reservation};
@@ -125,6 +125,12 @@ impl UpstreamConnector {
         kind: HostKind,
         client: Option<SocketAddr>,
     ) -> io::Result<UpstreamConnection> {
+        if let Some(connecting) = connect_in_simulation(&to.host) {
+            let stream = tokio::time::timeout(self.connect_within, connecting).await??;
+            let stream = NodeStream::new(stream, |_| None, SocketClass::next());
+            return self.handshake(stream).await;
+        }
+
         let is_own = self
             .as_node
             .as_ref()
@@ -181,12 +187,12 @@ impl UpstreamConnector {
             }
             (None, Some(tls)) => tls.connect(stream, &to.server_name).await?,
             (None, None) => {
-                let stream = NodeStream::new(stream, |tcp| tcp, class);
+                let stream = NodeStream::new(stream, |tcp| Some(tcp), class);
                 return self.handshake(stream).await;
             }
         };
 
-        let stream = NodeStream::new(encrypted, |tls| tls.get_ref().0, class);
+        let stream = NodeStream::new(encrypted, |tls| Some(tls.get_ref().0), class);
         self.handshake(stream).await
     }
 

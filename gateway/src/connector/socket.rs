@@ -63,13 +63,14 @@ impl Drop for SocketClass {
 #[derive(Debug)]
 pub(super) struct NodeStream<S> {
     stream: S,
-    socket: fn(&S) -> &TcpStream,
+    /// A simulated connection has none.
+    socket: fn(&S) -> Option<&TcpStream>,
     pub(super) class: SocketClass,
     large: LargeBuffers,
 }
 
 impl<S> NodeStream<S> {
-    pub(super) fn new(stream: S, socket: fn(&S) -> &TcpStream, class: SocketClass) -> Self {
+    pub(super) fn new(stream: S, socket: fn(&S) -> Option<&TcpStream>, class: SocketClass) -> Self {
         Self {
             stream,
             socket,
@@ -90,8 +91,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for NodeStream<S> {
         ready!(this.large.poll_read(&mut this.stream, context, buffer))?;
         if this.class.is_narrow && this.large.has_memory() {
             this.class.is_narrow = false;
-            let socket = socket2::SockRef::from((this.socket)(&this.stream));
-            let _only_slower = socket.set_recv_buffer_size(WIDENED);
+            if let Some(socket) = (this.socket)(&this.stream) {
+                let _only_slower = socket2::SockRef::from(socket).set_recv_buffer_size(WIDENED);
+            }
         }
         Poll::Ready(Ok(()))
     }

@@ -12,12 +12,10 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_http_server::Readiness;
 use roadstead_listen::Listener;
 use roadstead_metadata_client::transport::Connect;
-use roadstead_metadata_client::{
-    BootClock, LocalMetadata, LogLocation, LogOpenError, NodeId, boot_clock,
-};
+use roadstead_metadata_client::{BootClock, NodeId, boot_clock};
 use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{Driver, FilesystemDriver};
-use roadstead_util::{Supervisor, system_clock};
+use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
 use crate::ServerRole;
@@ -69,9 +67,9 @@ pub trait Platform: fmt::Debug + Send + Sync {
         true
     }
 
-    /// Opens the log of a single registry. Blocks.
-    fn local_log(&self, location: LogLocation) -> Result<LocalMetadata, LogOpenError> {
-        LocalMetadata::open(location, system_clock())
+    /// Whether the log of a single registry and the queues of notifications each get a thread. Otherwise tasks write them.
+    fn has_threads(&self) -> bool {
+        true
     }
 
     /// Opens connections to the members of the metadata service.

@@ -26,7 +26,7 @@ use crate::open_files::{FileBudget, FileDemand};
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, acme, listeners, metadata, side_server};
-use crate::{access_log, host_name, memory, replaced_files, signals};
+use crate::{Platform, ThisMachine, access_log, host_name, memory, replaced_files, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
 
@@ -57,33 +57,26 @@ pub async fn serve(
     }
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
-    let telemetry = GatewayTelemetry {
-        metrics: GatewayMetrics::new(program_version(), roadstead_util::system_clock()()),
-        access_log: access_log::start(&config.log)?,
-    };
-    let remote = cluster_client(config).await?;
-    let nodes = nodes(config, settings, remote.as_ref());
-    let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
-    if let Some(client_tls) = connector.tls.clone() {
-        workers.spawn("upstream certificates", client_tls.watch(RELOAD_EVERY));
-    }
-    replaced_files::watch_gateway(settings, &workers);
-    let (access_log, metrics) = (telemetry.access_log.clone(), telemetry.metrics.clone());
     let readiness = signals.readiness(settings.timeouts.lame_duck);
-    let gateway = Gateway::build(
-        GatewayOptions {
-            name: name(settings, &listeners),
-            config: config.clone(),
-            settings: settings.clone(),
-            receipts: wiring::receipts(config),
-            readiness: readiness.clone(),
-            node: None,
-        },
-        connector,
-        nodes,
+    let name = name(settings, &listeners);
+    let AssembledGateway {
+        gateway,
+        remote,
         telemetry,
-        &drain,
-    );
+    } = assemble(
+        &ThisMachine,
+        config,
+        settings,
+        name,
+        readiness.clone(),
+        &workers,
+    )
+    .await?;
+    let GatewayTelemetry {
+        access_log,
+        metrics,
+    } = telemetry;
+    replaced_files::watch_gateway(settings, &workers);
     let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &workers));
     let identity = settings.tls.as_ref().zip(tls.as_ref());
     let certificates = metrics.certificates.clone();
@@ -105,13 +98,60 @@ pub async fn serve(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn cluster_client(config: &Config) -> Result<Option<Arc<RemoteMetadata>>> {
+/// A gateway without its ports and their certificates.
+#[derive(Debug)]
+pub struct AssembledGateway {
+    pub gateway: Arc<Gateway>,
+    remote: Option<Arc<RemoteMetadata>>,
+    telemetry: GatewayTelemetry,
+}
+
+/// The gateway finds new nodes until the `workers` stop.
+pub async fn assemble(
+    platform: &dyn Platform,
+    config: &Config,
+    settings: &GatewaySettings,
+    name: String,
+    readiness: Readiness,
+    workers: &Supervisor,
+) -> Result<AssembledGateway> {
+    let telemetry = GatewayTelemetry {
+        metrics: GatewayMetrics::new(program_version(), roadstead_util::system_clock()()),
+        access_log: access_log::start(&config.log)?,
+    };
+    let remote = cluster_client(platform, config).await?;
+    let nodes = nodes(config, settings, remote.as_ref());
+
+    let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
+    if let Some(client_tls) = connector.tls.clone() {
+        workers.spawn("upstream certificates", client_tls.watch(RELOAD_EVERY));
+    }
+
+    let options = GatewayOptions {
+        name,
+        config: config.clone(),
+        settings: settings.clone(),
+        receipts: wiring::receipts(config),
+        readiness,
+        node: None,
+    };
+    Ok(AssembledGateway {
+        gateway: Gateway::build(options, connector, nodes, telemetry.clone(), &workers.stop),
+        remote,
+        telemetry,
+    })
+}
+
+async fn cluster_client(
+    platform: &dyn Platform,
+    config: &Config,
+) -> Result<Option<Arc<RemoteMetadata>>> {
     /// Members that hang delay a start without a quorum by this time.
     const ANSWER_WITHIN: Duration = Duration::from_secs(1);
     if !metadata::is_cluster(config) {
         return Ok(None);
     }
-    let remote = metadata::client(config, BUDGET)?;
+    let remote = metadata::client_on(platform, config, BUDGET)?;
     remote
         .check_releases(program_version(), ANSWER_WITHIN)
         .await?;

@@ -25,6 +25,7 @@ use roadstead_admin::{AdminSocket, Handler};
 use roadstead_api::{ApiService, Health, HttpOptions, Registry};
 use roadstead_config::Config;
 use roadstead_content::{Backend, BackendParts, BackendRole, Content};
+use roadstead_http_server::NodeIdentity;
 use roadstead_jobs::{Dispatcher, Jobs};
 use roadstead_listen::Listener;
 use roadstead_metadata_client::LocalMetadata;
@@ -80,10 +81,10 @@ pub(crate) struct NodeParts {
     /// The driver without its guards, for the trial of a push.
     pub(crate) bucket: Option<ObjectDriver>,
     pub(crate) api: HttpOptions,
-    platform: Arc<dyn Platform>,
+    pub(crate) platform: Arc<dyn Platform>,
     jobs: Jobs,
     deliveries: NotificationService,
-    workers: Supervisor,
+    pub(crate) workers: Supervisor,
     local_log: Option<Arc<LocalMetadata>>,
 }
 
@@ -201,6 +202,12 @@ impl Node {
         }
     }
 
+    /// Proves to gateways that this node belongs to their cluster. A single registry has none.
+    pub fn identity(&self) -> Option<Arc<NodeIdentity>> {
+        let handles = self.parts.membership.node.as_ref()?;
+        Some(Arc::clone(&handles.identity))
+    }
+
     /// Ends a node whose caller cannot serve it.
     pub(crate) async fn abandon(self: Box<Self>) -> Result<ExitCode> {
         drop(self.parts);
@@ -232,7 +239,8 @@ impl NodeParts {
 
         let mut backend = open_backend(&store, config, role, &*platform, telemetry).await?;
         backend.set_redirects(redirects);
-        let (deliveries, events) = notifications::build(config, &store, is_offline).await?;
+        let (deliveries, events) =
+            notifications::build(config, &store, &*platform, is_offline).await?;
         let (upstreams, peers, token_log) = if is_offline {
             (offline::upstreams(config, metrics), Vec::new(), None)
         } else {

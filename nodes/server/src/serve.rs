@@ -28,7 +28,7 @@ use crate::{
 
 mod access_reload;
 pub(crate) mod certificates;
-mod relay;
+pub mod relay;
 mod startup_report;
 
 pub use startup_report::storage_location;
@@ -165,7 +165,7 @@ impl Front {
         let metrics = &node.telemetry.metrics;
         let drain = signals.drain.clone();
 
-        let relay = relay::start(parts, &node.telemetry, &signals.workers).await?;
+        let relay = relay::start(node).await?;
         let rules = parts.api.authenticator.access_rules();
         access_reload::start(text, rules, &parts.registry, role, accepts, &mut signals)?;
         crate::replaced_files::watch_registry(config, &signals.workers);
@@ -227,7 +227,6 @@ fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
 }
 
 fn server_options(config: &Config, node: &Node, files: FileBudget) -> http_server::ServerOptions {
-    let handles = node.parts.membership.node.as_ref();
     http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: config.http.keep_alive,
@@ -241,7 +240,7 @@ fn server_options(config: &Config, node: &Node, files: FileBudget) -> http_serve
             .proxy_protocol
             .then(|| config.proxies.trusted.clone()),
         metrics: Some(node.telemetry.metrics.clone()),
-        node: handles.map(|handles| Arc::clone(&handles.identity)),
+        node: node.identity(),
         workers: None,
     }
 }

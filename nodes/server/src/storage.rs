@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::Content;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, LogOpenError, Metadata};
 use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::claim::{
     Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
@@ -325,16 +325,28 @@ async fn in_directory(
     })
 }
 
+/// Blocks.
+fn open_local_log(
+    platform: &dyn Platform,
+    location: LogLocation,
+) -> Result<LocalMetadata, LogOpenError> {
+    if platform.has_threads() {
+        LocalMetadata::open(location, system_clock())
+    } else {
+        LocalMetadata::open_without_thread(location, system_clock())
+    }
+}
+
 /// Opens the log of upload sessions in a storage root. On a full disk, a new log stays in memory until there is room.
 fn open_session_log(platform: &dyn Platform, root: &Path, log: PathBuf) -> Result<LocalMetadata> {
     let is_new = !log.metadata().is_ok_and(|file| file.len() > 0);
 
-    match platform.local_log(LogLocation::File(log.clone())) {
+    match open_local_log(platform, LogLocation::File(log.clone())) {
         Ok(metadata) => Ok(metadata),
         Err(error) if error.is_full() && is_new => {
             // The next start has to find it new, too.
             let _never_created = std::fs::remove_file(&log);
-            let in_memory = platform.local_log(LogLocation::NewFile(log))?;
+            let in_memory = open_local_log(platform, LogLocation::NewFile(log))?;
             Ok(in_memory)
         }
         Err(error) if error.is_in_use() => bail!(InUse::root(root)),

@@ -1,11 +1,13 @@
 //! A client of the distribution API. It tells the model of each request, and checks each answer against it.
 
+mod copies;
 mod docker;
 mod pull;
 mod push;
 mod signatures;
 
 use std::io::ErrorKind;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +22,7 @@ use crate::site::Site;
 use crate::world::network::{self, Route};
 use crate::world::trace::{self, Detail};
 use crate::world::{Address, clock};
+pub(crate) use copies::CopySource;
 pub(crate) use push::{LayerSource, Push};
 
 /// Longer than a lease, for which a deletion may wait.
@@ -28,10 +31,12 @@ const PATIENCE: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     site: &'a Site,
-    /// `None` behind a balancer, which picks a node for each request.
+    /// `None` behind a balancer, which picks the gateway or a node for each request.
     node: Option<Address>,
     /// A balancer sends only pulls to read-only nodes.
     writes: bool,
+    /// How long it waits for an answer.
+    patience: Duration,
 }
 
 #[derive(Debug)]
@@ -76,6 +81,7 @@ impl<'a> Client<'a> {
             site,
             node: None,
             writes: true,
+            patience: PATIENCE,
         }
     }
 
@@ -83,6 +89,33 @@ impl<'a> Client<'a> {
         Self {
             node: Some(node),
             ..Self::behind_balancer(site)
+        }
+    }
+
+    pub(crate) fn with_patience(self, seconds: u64) -> Self {
+        Self {
+            patience: Duration::from_secs(seconds),
+            ..self
+        }
+    }
+
+    pub(crate) async fn upload_wrong_bytes(self, image: &Image) {
+        let [.., announced] = &image.parts[..] else {
+            return;
+        };
+        let path = format!(
+            "/v2/{}/blobs/uploads/?digest={}",
+            image.repository, announced.digest
+        );
+        let content = announced.content.iter().map(|byte| !byte).collect();
+
+        let answer = self.send(Method::POST, &path, push::BYTES, content).await;
+        answer.note("upload wrong bytes", image);
+        if answer.status == 201 {
+            self.site.violated(
+                image.id,
+                format_args!("{} accepts other bytes for a part of {image}", answer.from),
+            );
         }
     }
 
@@ -130,10 +163,21 @@ impl<'a> Client<'a> {
         matches!(answer.status, 202 | 404)
     }
 
-    /// Only a node with a lease says whether a blob exists.
+    /// Only a node with a lease says whether a blob exists. Without one, it relays that question, and says so when it is probed.
     pub(crate) async fn has_lease(self) -> bool {
         let path = format!("/v2/probe/blobs/sha256:{:064}", 0);
-        self.status_of(Method::HEAD, &path).await == 404
+        let probed = self.ask(Method::GET, "/readyz").await;
+        probed.header("roadstead-no-pushes") != Some("1")
+            && self.status_of(Method::HEAD, &path).await == 404
+    }
+
+    /// Returns whether a new image could be pushed and pulled, without a retry.
+    pub(crate) async fn pushes_and_pulls(self, tag: &Tag) -> bool {
+        let image = self.site.model.borrow_mut().new_image(tag.repository);
+        let push = Push::new(Rc::clone(&image), Some(tag.clone()), true, 2);
+        push.finish(self).await
+            && self.resolve(tag).await.is_some()
+            && self.pull_parts(&image).await
     }
 
     /// A request about an index that the model does not know. It has to succeed.
@@ -181,7 +225,7 @@ impl<'a> Client<'a> {
         };
         let Some(node) = self
             .node
-            .or_else(|| self.site.cluster.pick_node(self.writes))
+            .or_else(|| self.site.cluster.pick_server(self.writes))
         else {
             return answer;
         };
@@ -199,7 +243,7 @@ impl<'a> Client<'a> {
             from: Address::Client,
             to: node,
         };
-        match timeout(PATIENCE, network::request(route, request)).await {
+        match timeout(self.patience, network::request(route, request)).await {
             Ok(Ok(response)) => {
                 let (head, body) = response.into_parts();
                 answer.status = head.status.as_u16();

@@ -1,7 +1,9 @@
 //! The machines of a cluster, or that of a single registry. Like systemd, each starts its process again after it has ended.
 
+mod gateway;
 mod member;
 mod node;
+mod port;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::settings::{NodeSettings, Settings};
+use crate::settings::{Feature, NodeSettings, Settings};
 use crate::storage::Storage;
 use crate::world::trace::{self, Detail};
 use crate::world::{Address, host, network, scratch};
@@ -46,8 +48,8 @@ pub(crate) struct Machine {
     pub(crate) node_settings: NodeSettings,
     /// The storage that a node sees in place of the cluster's, as without its mount.
     pub(crate) wrong_storage: Option<Storage>,
-    /// The `metadata.dir` of a single registry.
-    state: Option<PathBuf>,
+    /// The `metadata.dir` of a single registry, or of a node with webhooks.
+    pub(crate) state: Option<PathBuf>,
     /// Stands for the socket of the present process.
     socket: Option<mpsc::UnboundedSender<SocketCommand>>,
     drain: CancellationToken,
@@ -67,6 +69,12 @@ impl Cluster {
                 is_read_only: index == 1 && cluster.settings.has_read_only_node,
                 ..NodeSettings::default()
             });
+        }
+        if cluster.settings.has(Feature::Gateway) {
+            cluster
+                .machines
+                .borrow_mut()
+                .insert(Address::Gateway, Machine::default());
         }
         cluster
     }
@@ -103,9 +111,13 @@ impl Cluster {
                 storage: storage.clone(),
             };
 
-            let (socket, commands) = mpsc::unbounded_channel();
-            machine.socket = Some(socket);
-            node::run(platform, config, commands, drain).boxed_local()
+            if address == Address::Gateway {
+                gateway::run(platform, config, drain).boxed_local()
+            } else {
+                let (socket, commands) = mpsc::unbounded_channel();
+                machine.socket = Some(socket);
+                node::run(platform, config, commands, drain).boxed_local()
+            }
         };
 
         host::start(address, async move {
@@ -120,16 +132,14 @@ impl Cluster {
     pub(crate) fn add_node(&self, node_settings: NodeSettings) -> Address {
         let address = match self.nodes().last() {
             Some(Address::Node(newest)) => Address::Node(newest + 1),
+            _ if self.settings.is_remote => Address::Remote,
             _ => Address::Node(1),
         };
+        let has_state = self.settings.set_up.is_single() || self.settings.has(Feature::Webhooks);
         let machine = Machine {
             boot_id: chance::bytes(),
             node_settings,
-            state: self
-                .settings
-                .set_up
-                .is_single()
-                .then(scratch::new_directory),
+            state: has_state.then(scratch::new_directory),
             ..Machine::default()
         };
         self.machines.borrow_mut().insert(address, machine);
@@ -178,7 +188,7 @@ impl Cluster {
     /// The oldest comes first.
     pub(crate) fn nodes(&self) -> Vec<Address> {
         let mut nodes = self.addresses();
-        nodes.retain(|address| matches!(address, Address::Node(_)));
+        nodes.retain(|address| address.is_node());
         nodes
     }
 
@@ -216,7 +226,16 @@ impl Cluster {
         }))
     }
 
-    /// The choice of a balancer that only checks ports. It sends a push to no read-only node.
+    /// The choice of a balancer that only checks ports. It turns to the nodes if there is no gateway.
+    pub(crate) fn pick_server(&self, writes: bool) -> Option<Address> {
+        if self.settings.has(Feature::Gateway) && network::is_listening(Address::Gateway) {
+            Some(Address::Gateway)
+        } else {
+            self.pick_node(writes)
+        }
+    }
+
+    /// A push goes to no read-only node.
     pub(crate) fn pick_node(&self, writes: bool) -> Option<Address> {
         let mut nodes = self.nodes();
         nodes.retain(|node| network::is_listening(*node));

@@ -52,6 +52,8 @@ pub(crate) async fn run(nodes: u16, is_small: bool) {
 fn settings(nodes: u16) -> Settings {
     Settings {
         set_up: SetUp::ClusterBucket,
+        features: Vec::new(),
+        is_remote: false,
         are_defaults: false,
         members: 3,
         nodes,

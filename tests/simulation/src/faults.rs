@@ -1,23 +1,24 @@
 //! The faults that operators meet. Each ends by itself, except for a wrong clock.
 
-use std::rc::Rc;
+mod overtaking;
+
 use std::time::Duration;
 
 use roadstead_seeded::chance;
 use roadstead_seeded::disk::Disk;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::client::{Client, Push};
 use crate::cluster::Cluster;
 use crate::counts::count;
 use crate::image::{Repository, Tag};
-use crate::operator;
-use crate::settings::{SetUp, Settings, one_of};
+use crate::model::EVENTS_COPIED_WITHIN;
+use crate::remote;
+use crate::settings::{Feature, SetUp, Settings, one_of};
 use crate::site::Site;
 use crate::storage::Storage;
 use crate::storage::traffic::{Moment, StorageFaults};
 use crate::world::network::{self, Route};
-use crate::world::{Address, clock, host, trace};
+use crate::world::{Address, clock, host, scratch, trace};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Fault {
@@ -28,8 +29,8 @@ pub(crate) enum Fault {
     /// Of a member. A history has one at most, so that a majority keeps the log
     LostDisk,
     Pause,
-    /// A node is paused while it tags an image, and a collection removes that image
-    LostLease,
+    /// A change is held up at a request to the storage, and others of the same tag or image overtake it
+    Overtaking,
     Partition,
     LossyNetwork,
     LateWrites,
@@ -37,21 +38,25 @@ pub(crate) enum Fault {
     FailingStorage,
     FullStorage,
     WrongClock,
+    /// The endpoint of webhooks answers 503
+    FailingEndpoint,
+    /// A node is lost with its disk, while its events wait for the endpoint
+    LostNode,
+    /// The remote registry is down, hangs or is cut off
+    RemoteOutage,
+    /// The remote registry sends blobs with other bytes
+    CorruptRemote,
 }
-
-/// A collection waits for a lease of 8 s, and then for 30 s until signed requests have expired.
-const OUTLASTS_FENCES: Duration = Duration::from_mins(1);
-
-/// A signed request is still valid.
-const JUST_IN_TIME: Duration = Duration::from_secs(19);
 
 impl Fault {
     pub(crate) fn is_possible(self, settings: &Settings) -> bool {
         match self {
             // With the disk of its only member, the cluster is lost.
             Self::LostDisk => settings.members > 1,
-            Self::LostLease => settings.nodes > 1,
             Self::Partition => settings.set_up != SetUp::SingleDirectory,
+            Self::FailingEndpoint => settings.has(Feature::Webhooks),
+            Self::LostNode => settings.has(Feature::Webhooks) && !settings.set_up.is_single(),
+            Self::RemoteOutage | Self::CorruptRemote => settings.of_remote().is_some(),
             _ => true,
         }
     }
@@ -59,8 +64,19 @@ impl Fault {
     /// Lasts for some seconds more than `at_least`. Without a `target`, it hits any machine.
     pub(crate) async fn happen(self, site: &Site, target: Option<Address>, at_least: Duration) {
         count(&format!("fault: {self:?}"));
-        site.during(|model| &mut model.faults, self.run(site, target, at_least))
-            .await;
+        let running = site.during(|model| &mut model.faults, self.run(site, target, at_least));
+        match &site.endpoint {
+            // Only a time without faults obliges the nodes to copy their events.
+            Some(endpoint) if self == Self::LostNode => {
+                let losing = async {
+                    remote::push_new(site, &Tag::new(Repository::App, "before-loss")).await;
+                    sleep(EVENTS_COPIED_WITHIN + Duration::from_secs(1)).await;
+                    running.await;
+                };
+                endpoint.fail_during(Box::pin(losing)).await;
+            }
+            _ => running.await,
+        }
     }
 
     async fn run(self, site: &Site, target: Option<Address>, at_least: Duration) {
@@ -81,9 +97,7 @@ impl Fault {
         match self {
             Self::Crash => {
                 announce(&format!("{victim} is killed"));
-                cluster.crash(victim);
-                sleep(lasts).await;
-                cluster.boot(victim);
+                crash(cluster, victim, lasts).await;
             }
             Self::PowerCut => {
                 announce("all machines lose power, and return one by one");
@@ -111,11 +125,9 @@ impl Fault {
             }
             Self::Pause => {
                 announce(&format!("{victim} is paused"));
-                host::set_paused(victim, true);
-                sleep(lasts).await;
-                host::set_paused(victim, false);
+                pause(victim, lasts).await;
             }
-            Self::LostLease => Box::pin(lose_lease(site, at_least)).await,
+            Self::Overtaking => Box::pin(overtaking::happen(site)).await,
             Self::Partition => partition(cluster, victim, lasts).await,
             Self::LossyNetwork => {
                 let percent = one_of(&[1, 5, 20]);
@@ -163,6 +175,29 @@ impl Fault {
                     .borrow_mut()
                     .set_wrong_clock(seconds, clock::now());
             }
+            Self::FailingEndpoint => {
+                announce("the endpoint of webhooks answers 503");
+                site.endpoint
+                    .as_ref()
+                    .expect("a history with webhooks")
+                    .fail_for(lasts)
+                    .await;
+            }
+            Self::LostNode => {
+                announce(&format!("{node} is down, and returns with an empty disk"));
+                site.model.borrow_mut().lost_queues.push(clock::now());
+                cluster.change(node, |machine| {
+                    machine.state = Some(scratch::new_directory())
+                });
+                crash(cluster, node, lasts).await;
+            }
+            Self::RemoteOutage => fail_remote(site, lasts).await,
+            Self::CorruptRemote => {
+                announce("the remote registry sends blobs with other bytes");
+                network::with_faults(|faults| faults.corrupting = Some(Address::Remote));
+                sleep(lasts).await;
+                network::with_faults(|faults| faults.corrupting = None);
+            }
         }
     }
 }
@@ -190,39 +225,50 @@ pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
     }
 }
 
-/// Only the fences keep the node from writing a tag or link for content that has been removed meanwhile.
-async fn lose_lease(site: &Site, at_least: Duration) {
-    let client = Client::behind_balancer(site);
-    let image = site.model.borrow_mut().new_image(Repository::App);
-    let tag = Tag::new(Repository::App, &format!("late-{}", image.id.0));
-    Push::new(Rc::clone(&image), Some(tag.clone()), true, 1)
-        .finish(client)
-        .await;
-    client.delete_tag(&tag).await;
+async fn crash(cluster: &Cluster, victim: Address, lasts: Duration) {
+    cluster.crash(victim);
+    sleep(lasts).await;
+    cluster.boot(victim);
+}
 
-    // Either the node or its request is late.
-    let lasts = at_least.max(OUTLASTS_FENCES);
-    let delay = one_of(&[Duration::ZERO, JUST_IN_TIME, OUTLASTS_FENCES]);
-    let moment = Moment(one_of(&["head", "put", "put"]), "/app/_manifests/");
-    let stalled = site.cluster.storage.traffic.lock().stall(moment, delay);
+pub(crate) async fn pause(victim: Address, lasts: Duration) {
+    host::set_paused(victim, true);
+    sleep(lasts).await;
+    host::set_paused(victim, false);
+}
 
-    let pausing = async {
-        let Ok(Ok(request)) = timeout(Duration::from_secs(1), stalled).await else {
-            return;
-        };
-        let node = request.from;
-        trace::event(format_args!(
-            "for {lasts:.1?}: {node} is paused at {} {}",
-            request.operation, request.key
-        ));
-        count("fault: a node is paused in a write");
+async fn fail_remote(site: &Site, lasts: Duration) {
+    let remote = site
+        .remote
+        .as_ref()
+        .expect("a history with a remote registry");
+    let announce =
+        |what: &str| trace::event(format_args!("for {lasts:.1?}: the remote registry {what}"));
 
-        host::set_paused(node, true);
-        let collecting = timeout(lasts, operator::collect(site, true, true));
-        let _or_still_running = tokio::join!(collecting, sleep(lasts));
-        host::set_paused(node, false);
-    };
-    tokio::join!(client.retag(&image, &tag), pausing);
+    match chance::within(0..3) {
+        0 => {
+            announce("is killed");
+            crash(&remote.cluster, Address::Remote, lasts).await;
+        }
+        1 => {
+            announce("is paused");
+            pause(Address::Remote, lasts).await;
+        }
+        _ => {
+            announce("is cut off");
+            cut(&routes_to_remote(&site.cluster), lasts).await;
+        }
+    }
+}
+
+/// In both directions.
+pub(crate) fn routes_to_remote(cluster: &Cluster) -> Vec<Route> {
+    let nodes = cluster.nodes().into_iter();
+    let outgoing = nodes.map(|from| Route {
+        from,
+        to: Address::Remote,
+    });
+    outgoing.flat_map(|route| [route, route.back()]).collect()
 }
 
 async fn power_cut(cluster: &Cluster, lasts: Duration) {
@@ -264,13 +310,13 @@ async fn partition(cluster: &Cluster, victim: Address, lasts: Duration) {
 }
 
 pub(crate) async fn cut(routes: &[Route], lasts: Duration) {
-    network::change_faults(|faults| faults.cut.extend(routes));
+    network::with_faults(|faults| faults.cut.extend(routes));
     sleep(lasts).await;
-    network::change_faults(|faults| faults.cut.retain(|route| !routes.contains(route)));
+    network::with_faults(|faults| faults.cut.retain(|route| !routes.contains(route)));
 }
 
 fn set_lossy(percent: u64) {
-    network::change_faults(|faults| {
+    network::with_faults(|faults| {
         faults.percent_lost = percent;
         faults.percent_slow = percent;
     });

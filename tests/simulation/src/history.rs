@@ -15,11 +15,12 @@ use crate::client::{Client, Push};
 use crate::faults::{Fault, busy_node};
 use crate::image::{Repository, Tag};
 use crate::model::Span;
-use crate::settings::{SetUp, Settings, one_of};
+use crate::remote::{mirror, replication};
+use crate::settings::{Feature, SetUp, Settings, one_of};
 use crate::site::Site;
 use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
-use crate::{inspection, operator, status};
+use crate::{availability, inspection, journal, operator, status, webhooks};
 
 /// A deletion that a fault has interrupted before its entry leaves a missing tag, whose image stays this long.
 const MISSING_TAGS_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
@@ -59,16 +60,25 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn draw(set_up: SetUp, has_default_settings: bool) -> Self {
-        let settings = Settings::draw(set_up, has_default_settings);
+    pub(crate) fn draw(settings: Settings) -> Self {
+        let mut actions = some_of(one_of(&[35, 60, 85]));
+        actions.retain(|action: &Action| !action.needs_feature());
+        actions.push(Action::Push);
+        if settings.has(Feature::Immutable) {
+            actions.push(Action::Release);
+        }
+        if settings.of_remote().is_some() {
+            actions.extend([Action::ChangeRemote, Action::PullCopy].repeat(2));
+        }
+
         Self {
             faults: some_of(one_of(&[20, 35, 60])),
-            actions: [some_of(one_of(&[35, 60, 85])), vec![Action::Push]].concat(),
+            actions,
             rounds: chance::within(5..12),
             percent_with_faults: one_of(&[0, 20, 50, 90, 90]),
             percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
-            rolls_back: !has_default_settings && chance::one_in(4),
+            rolls_back: !settings.are_defaults && chance::one_in(4),
             ignores_delete_conditions: false,
             settings,
         }
@@ -109,6 +119,7 @@ impl fmt::Display for Plan {
             self.rounds,
             settings.pace.as_secs() / 60
         )?;
+        writeln!(f, "features: {:?}", settings.features)?;
         writeln!(f, "actions: {:?}", self.actions)?;
         writeln!(
             f,
@@ -172,9 +183,13 @@ pub(crate) async fn run(mut plan: Plan) {
     history.end_rollback().await;
     history.workload.finish_slow_pushes().await;
     history.workload.abandon_push().await;
+    webhooks::check_events(&history.site).await;
     history.check_garbage().await;
     history.check_images().await;
-    Box::pin(history.check_status()).await;
+    Box::pin(replication::check_arrival(&history.site)).await;
+    history.confirm_retention().await;
+    status::check_all_is_well(&history.site).await;
+    Box::pin(history.drill()).await;
 }
 
 impl History {
@@ -216,6 +231,7 @@ impl History {
         };
         if !site.model.borrow().faults.overlap(round) {
             site.model.borrow_mut().attempts.settle(round);
+            journal::check(&site, round).await;
         }
         inspection::check(&site);
         inspection::confirm_pulls(&site, round);
@@ -348,28 +364,37 @@ impl History {
         }
     }
 
-    /// Once a wrong clock has dated a tag in the future, retention waits for an operator. The remedy in the status has to end that.
+    /// Once a tag is dated in the future, or an old one is pushed again, retention waits for an operator. The remedy in the status has to end that.
     async fn confirm_retention(&self) {
-        if self.plan.faults.contains(&Fault::WrongClock)
+        let may_confuse = |fault: &Fault| matches!(fault, Fault::WrongClock | Fault::Overtaking);
+        if self.plan.faults.iter().any(may_confuse)
             && status::asks_for_retention_run(&self.site).await
         {
             operator::run_retention(&self.site).await;
         }
     }
 
-    /// A drill takes as long as the rest of a history, since it can skip no time. So only some histories have one.
-    async fn check_status(&self) {
-        self.confirm_retention().await;
-        status::check_all_is_well(&self.site).await;
+    /// A drill takes as long as the rest of a history, since it can skip no time. So a history has one at most.
+    async fn drill(&self) {
+        let site = &*self.site;
+        let settings = &self.plan.settings;
+        // A wrong clock does not end by itself, and an overtaking does not last.
+        let fault = chance::pick(&self.plan.faults)
+            .filter(|fault| !matches!(fault, Fault::WrongClock | Fault::Overtaking));
 
-        // A wrong clock does not end by itself.
-        let fault = chance::pick(&self.plan.faults).filter(|fault| *fault != Fault::WrongClock);
-        if let Some(fault) = fault
-            && chance::one_in(3)
-        {
-            let happen = async |lasts| Box::pin(fault.happen(&self.site, None, lasts)).await;
-            status::drill(&self.site, happen).await;
+        match (chance::within(0..4), &site.remote, fault) {
+            (0, Some(remote), _) if settings.has(Feature::Mirror) => {
+                Box::pin(mirror::drill(site, remote)).await
+            }
+            (1, _, _) if settings.has(Feature::Sites) => Box::pin(replication::drill(site)).await,
+            (2, _, _) => Box::pin(availability::drill(site)).await,
+            (3, _, Some(fault)) => {
+                let happen = async |lasts| Box::pin(fault.happen(site, None, lasts)).await;
+                Box::pin(status::drill(site, happen)).await;
+            }
+            _ => {}
         }
+        inspection::check(site);
     }
 
     /// Pulls each image and signature that must have stayed.
@@ -428,7 +453,8 @@ pub(crate) async fn check_service(site: &Site) {
         let serves = async || {
             let push = Push::new(Rc::clone(&image), Some(tag.clone()), false, 1);
             let is_read_only = site.cluster.node_settings(node).is_read_only;
-            (is_read_only || push.finish(client).await) && client.resolve(&tag).await.is_some()
+            (is_read_only || client.has_lease().await && push.finish(client).await)
+                && client.resolve(&tag).await.is_some()
         };
         if !succeeds_in_time(serves).await {
             let problem =

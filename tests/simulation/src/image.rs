@@ -27,10 +27,21 @@ pub(crate) enum Repository {
     /// A tag for each image, under retention.
     #[display("builds")]
     Builds,
+    /// A few tags that move at the remote registry.
+    #[display("shared")]
+    Shared,
 }
 
 impl Repository {
-    pub(crate) const ALL: [Self; 3] = [Self::App, Self::Library, Self::Builds];
+    pub(crate) const LOCAL: [Self; 3] = [Self::App, Self::Library, Self::Builds];
+
+    /// Both registries number their images from 0 on, and these keep their digests apart.
+    fn architectures(self) -> [&'static str; 2] {
+        match self {
+            Self::Shared => ["s390x", "riscv64"],
+            _ => ["amd64", "arm64"],
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
@@ -44,6 +55,20 @@ impl Tag {
     pub(crate) fn new(repository: Repository, name: &str) -> Self {
         let name = name.to_owned();
         Self { repository, name }
+    }
+
+    /// If `build-5` followed `build-31`, retention would suspect `skopeo sync`, and wait for the operator.
+    pub(crate) fn of_build(image: &Image) -> Self {
+        Self::new(image.repository, &format!("build-{:03}", image.id.0))
+    }
+
+    /// Only histories with immutable tags push such a tag.
+    pub(crate) fn release(number: u64) -> Self {
+        Self::new(Repository::App, &format!("v{number}"))
+    }
+
+    pub(crate) fn is_release(&self) -> bool {
+        self.name.starts_with('v')
     }
 }
 
@@ -80,7 +105,8 @@ impl Blob {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
+#[display("{id}")]
 pub(crate) struct Image {
     pub(crate) id: ImageId,
     pub(crate) repository: Repository,
@@ -142,7 +168,7 @@ impl Image {
     fn unsigned(id: ImageId, repository: Repository, is_index: bool) -> Self {
         let mut parts = Vec::new();
         let top = if is_index {
-            let manifests = ["amd64", "arm64"].map(|architecture| {
+            let manifests = repository.architectures().map(|architecture| {
                 let manifest = platform(id, architecture, &mut parts);
                 parts.push(manifest.clone());
                 manifest.descriptor()
@@ -150,7 +176,7 @@ impl Image {
             let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests});
             Blob::new(INDEX, index.to_string())
         } else {
-            platform(id, "amd64", &mut parts)
+            platform(id, repository.architectures()[0], &mut parts)
         };
 
         Self {
@@ -190,6 +216,16 @@ impl Image {
             parts,
             signature: None,
         }
+    }
+
+    /// The path of one of its blobs, below `/v2/`.
+    pub(crate) fn path_of(&self, blob: &Blob) -> String {
+        let kind = if blob.is_manifest() {
+            "manifests"
+        } else {
+            "blobs"
+        };
+        format!("{}/{kind}/{}", self.repository, blob.digest)
     }
 
     /// Without the signature.

@@ -1,13 +1,16 @@
 //! Looks into the storage, by the layout of the CNCF registry. Unlike a pull, that protects no image, and no cache can hide a loss.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::image::{Blob, Image, ImageId, Tag};
+use crate::image::{Blob, Image, ImageId, Repository, Tag};
 use crate::model::{Model, Pull, Span};
 use crate::site::Site;
 use crate::storage::Storage;
-use crate::world::clock;
+use crate::world::{clock, trace};
+pub(crate) use copies::{has_tags, is_copied};
 
 const BLOBS: &str = "docker/registry/v2/blobs/sha256/";
 const REPOSITORIES: &str = "docker/registry/v2/repositories/";
@@ -15,6 +18,12 @@ const UPLOADS: &str = "roadstead/uploads/";
 
 /// Checks that the storage has all that the model promises.
 pub(crate) fn check(site: &Site) {
+    check_images(site);
+    check_quota(site);
+    copies::check(site);
+}
+
+fn check_images(site: &Site) {
     let storage = &site.cluster.storage;
     let model = site.model.borrow();
     let now = Span::at(clock::now());
@@ -57,6 +66,36 @@ pub(crate) fn check(site: &Site) {
                 ),
             );
         }
+    }
+}
+
+/// Counts only the layers and configurations of stored images, although a quota counts more.
+fn check_quota(site: &Site) {
+    let model = site.model.borrow();
+    let Some(limit) = model.enforced_quota() else {
+        return;
+    };
+
+    let is_stored = |image: &&Rc<Image>| {
+        image.repository == Repository::Library
+            && has_link(&site.cluster.storage, image, &image.top)
+    };
+    let parts = model
+        .images
+        .iter()
+        .filter(is_stored)
+        .flat_map(|image| &image.parts);
+    let sizes: BTreeMap<&str, usize> = parts
+        .filter(|part| !part.is_manifest())
+        .map(|part| (part.digest.as_str(), part.content.len()))
+        .collect();
+
+    let used: usize = sizes.values().sum();
+    if used as u64 > limit {
+        trace::violated(
+            &[],
+            format_args!("images of {used} bytes exceed the quota of {limit}"),
+        );
     }
 }
 
@@ -142,6 +181,13 @@ pub(crate) fn garbage(site: &Site, keeps_untagged: bool) -> Vec<String> {
         let has_tag = signature_tag_key(image).is_some_and(|key| storage.has(&key));
         if stays || has_tag || keeps_untagged && image.signature_blobs().any(is_linked) {
             needed.extend(image.signature_blobs().map(data_key));
+        }
+    }
+
+    // A mirror or a second site may keep any of them.
+    if let Some(remote) = &site.remote {
+        for image in &remote.model.borrow().images {
+            needed.extend(image.blobs().chain(image.signature_blobs()).map(data_key));
         }
     }
 

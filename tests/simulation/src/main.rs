@@ -1,5 +1,6 @@
 //! Runs a real registry or cluster in one process, from a seed, under faults, and checks their promises. See `README.md`.
 
+mod availability;
 mod client;
 mod cluster;
 mod costs;
@@ -8,8 +9,10 @@ mod faults;
 mod history;
 mod image;
 mod inspection;
+mod journal;
 mod model;
 mod operator;
+mod remote;
 mod scripts;
 mod search;
 mod settings;
@@ -17,6 +20,7 @@ mod site;
 mod status;
 mod storage;
 mod sweep;
+mod webhooks;
 mod workload;
 mod world;
 
@@ -34,7 +38,7 @@ use counts::Counts;
 use faults::Fault;
 use history::Plan;
 use scripts::Script;
-use settings::SetUp;
+use settings::{Feature, SetUp, Settings};
 use storage::traffic::StepFailure;
 use sweep::{Step, SweepCase, SweptChange};
 use workload::Action;
@@ -90,10 +94,6 @@ struct Options {
     #[arg(long, requires = "step", default_value = "killed")]
     failure: StepFailure,
 
-    /// Follow this script, instead of drawing faults and actions
-    #[arg(long, requires = "seed", conflicts_with_all = ["costs", "sweep"])]
-    script: Option<Script>,
-
     /// Where the directories of a history lie. On a disk, their syncs take most of the time
     #[arg(long, default_value = "/dev/shm")]
     scratch: PathBuf,
@@ -106,6 +106,10 @@ struct Options {
 /// Replaces what the seed has drawn.
 #[derive(Debug, clap::Args)]
 struct Overrides {
+    /// Follow this script, instead of drawing faults and actions
+    #[arg(long, conflicts_with_all = ["costs", "sweep"])]
+    script: Option<Script>,
+
     /// Simulate this set-up
     #[arg(long)]
     set_up: Option<SetUp>,
@@ -113,6 +117,10 @@ struct Overrides {
     /// Whether to use default settings
     #[arg(long)]
     defaults: Option<bool>,
+
+    /// Use these features, or none
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    features: Option<Vec<Feature>>,
 
     /// Use this number of nodes; by default on a bucket
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -132,6 +140,13 @@ struct Overrides {
 }
 
 impl Overrides {
+    /// A quarter of the seeds only overtake changes, unless more than their set-up is given.
+    fn script(&self) -> Option<Script> {
+        let is_free = self.arguments().len() == usize::from(self.set_up.is_some());
+        let drawn = (is_free && chance::one_in(4)).then_some(Script::Overtaking);
+        self.script.or(drawn)
+    }
+
     fn plan(&self) -> Plan {
         let drawn = SetUp::draw();
         let needs_cluster = self.nodes.is_some() || self.ignore_delete_conditions;
@@ -139,10 +154,13 @@ impl Overrides {
         let set_up = self.set_up.or(implied).unwrap_or(drawn);
 
         let draws_defaults = chance::one_in(2);
-        let mut plan = Plan::draw(set_up, self.defaults.unwrap_or(draws_defaults));
+        let mut settings = Settings::draw(set_up, self.defaults.unwrap_or(draws_defaults));
         if let Some(nodes) = self.nodes.filter(|_| !set_up.is_single()) {
-            plan.settings.nodes = nodes;
+            settings.nodes = nodes;
         }
+        settings.features = self.features.clone().unwrap_or(settings.features);
+
+        let mut plan = Plan::draw(settings);
         plan.faults = self.faults.clone().unwrap_or(plan.faults);
         plan.actions = self.actions.clone().unwrap_or(plan.actions);
         plan.ignores_delete_conditions = self.ignore_delete_conditions && !set_up.is_directory();
@@ -203,10 +221,16 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
         let steps = Rc::clone(&steps);
         world::run(Box::pin(sweep::run(case, move |taken| steps.set(taken))));
         format!("{case:?}")
-    } else if let Some(script) = options.script {
-        let set_up = options.overrides.set_up.unwrap_or(SetUp::ClusterBucket);
-        world::run(Box::pin(script.run(set_up)));
-        format!("{script:?}")
+    } else if let Some(script) = options.overrides.script() {
+        let settings = script.settings(options.overrides.set_up);
+        let description = format!(
+            "{script:?}: {:?}, {:?}, {}",
+            settings.set_up,
+            settings.features,
+            settings.drawn_sections()
+        );
+        world::run(Box::pin(script.run(settings)));
+        description
     } else {
         let plan = options.overrides.plan();
         let description = plan.to_string();

@@ -4,6 +4,7 @@
 //! [`roadstead_model`] judges the changes of clients. This module adds what the registry removes by itself.
 
 mod images;
+mod records;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ mod tests;
 use std::rc::Rc;
 use std::time::Duration;
 
+pub(crate) use records::EVENTS_COPIED_WITHIN;
 use roadstead_model::{Attempts, Outcome};
 pub(crate) use roadstead_model::{Periods, Span};
 
@@ -22,7 +24,7 @@ use crate::world::clock::Time;
 const PRECISION: Duration = Duration::from_secs(3);
 
 pub(crate) type Change = roadstead_model::Change<Tag, ImageId>;
-type Attempt = roadstead_model::Attempt<Tag, ImageId>;
+pub(crate) type Attempt = roadstead_model::Attempt<Tag, ImageId>;
 
 /// A successful request for a manifest.
 #[derive(Debug, Clone)]
@@ -45,6 +47,10 @@ pub(crate) struct Model {
     pub(crate) digest_requests: Vec<Pull>,
     /// The acknowledged pushes of signatures.
     pub(crate) signings: Vec<(ImageId, Span)>,
+    /// The numbers of the attempts that `restore` has made.
+    pub(crate) restorations: Vec<usize>,
+    /// The times at which a node has lost its queue of events.
+    pub(crate) lost_queues: Vec<Time>,
     pub(crate) faults: Periods,
     /// Orderly stops of nodes.
     pub(crate) restarts: Periods,
@@ -70,6 +76,8 @@ impl Model {
             saved_pulls: Vec::new(),
             digest_requests: Vec::new(),
             signings: Vec::new(),
+            restorations: Vec::new(),
+            lost_queues: Vec::new(),
             faults: Periods::default(),
             restarts: Periods::default(),
             rollbacks: Periods::default(),
@@ -130,7 +138,7 @@ impl Model {
         start.saturating_add(period.saturating_sub(self.tolerance()))
     }
 
-    fn tolerance(&self) -> Duration {
+    pub(crate) fn tolerance(&self) -> Duration {
         PRECISION + self.clock_error * 2
     }
 

@@ -79,6 +79,7 @@ async fn restore_selected(site: &Site, image: &Image, tag: &Tag, digest: Option<
         tag: Some(tag.clone()),
     };
     let attempt = site.model.borrow_mut().attempts.begin(change, began);
+    site.model.borrow_mut().restorations.push(attempt);
 
     let repository = tag.repository.to_string().parse().expect("a valid name");
     let arguments = match digest {
@@ -162,6 +163,7 @@ pub(crate) async fn replace_oldest_node(site: &Site) {
     wait_until(START_WITHIN, || network::is_listening(new)).await;
     site.during(|model| &mut model.restarts, cluster.remove(oldest))
         .await;
+    site.model.borrow_mut().lost_queues.push(clock::now());
 }
 
 /// Restarts these nodes with or without the sections `retention` and `history`.
@@ -183,6 +185,12 @@ pub(crate) async fn set_rolled_back(site: &Site, nodes: &[Address], is_rolled_ba
         restart(site, node).await;
     };
     join_all(nodes.iter().map(change)).await;
+}
+
+pub(crate) async fn restart_all(site: &Site) {
+    trace::event("all nodes restart");
+    let nodes = site.cluster.nodes().into_iter();
+    join_all(nodes.map(|node| restart(site, node))).await;
 }
 
 async fn restart(site: &Site, node: Address) {

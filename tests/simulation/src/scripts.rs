@@ -2,22 +2,26 @@
 
 use std::time::Duration;
 
+use roadstead_seeded::chance;
 use tokio::time::sleep;
 
-use crate::faults::{Fault, cut};
+use crate::faults::{self, Fault, cut};
 use crate::history::{check_service, succeeds_in_time};
-use crate::settings::{SetUp, Settings};
+use crate::settings::{Feature, Retention, SetUp, Settings, one_of};
 use crate::site::Site;
 use crate::storage::traffic::Moment;
 use crate::world::network::Route;
-use crate::world::{Address, host, trace};
+use crate::world::{Address, trace};
 use crate::{inspection, operator, status};
 
 /// Longer than a lease.
 const PAUSE: Duration = Duration::from_secs(15);
 
-/// Each draws its step and its delay.
-const LOST_LEASES: usize = 6;
+/// Each draws its changes, its request and its delay.
+const OVERTAKINGS: usize = 8;
+
+/// After the end of a fault, a request that is still under way takes effect or expires.
+const LANDS_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Script {
@@ -29,20 +33,23 @@ pub(crate) enum Script {
     FormerCounter,
     /// The only node hears nothing from one member after the other
     DeafNode,
-    /// A node is paused at several steps of tagging an image, while a collection removes that image
-    LostLease,
+    /// Several changes are held up and overtaken, one after the other
+    Overtaking,
 }
 
 impl Script {
-    pub(crate) async fn run(self, set_up: SetUp) {
-        let mut settings = Settings::smallest(set_up);
+    pub(crate) fn settings(self, set_up: Option<SetUp>) -> Settings {
+        let mut settings = Settings::smallest(set_up.unwrap_or(SetUp::ClusterBucket));
         match self {
-            Self::EarlyPurge | Self::FormerCollector | Self::LostLease => {}
-            Self::FormerCounter => settings.quota = Some(1 << 20),
+            Self::EarlyPurge | Self::FormerCollector => {}
+            Self::FormerCounter => (settings.are_defaults, settings.quota) = (false, Some(1 << 20)),
             Self::DeafNode => (settings.members, settings.nodes) = (3, 1),
+            Self::Overtaking => return overtaking_settings(set_up),
         }
-        settings.are_defaults = settings.quota.is_none();
+        settings
+    }
 
+    pub(crate) async fn run(self, settings: Settings) {
         let site = Site::start(settings);
         check_service(&site).await;
         match self {
@@ -50,7 +57,7 @@ impl Script {
             Self::FormerCollector => former_collector(&site).await,
             Self::FormerCounter => former_counter(&site).await,
             Self::DeafNode => Box::pin(deaf_node(&site)).await,
-            Self::LostLease => Box::pin(lost_lease(&site)).await,
+            Self::Overtaking => Box::pin(overtaking(&site)).await,
         }
     }
 }
@@ -107,11 +114,36 @@ async fn deaf_node(site: &Site) {
     }
 }
 
-async fn lost_lease(site: &Site) {
-    for _step in 0..LOST_LEASES {
-        Box::pin(Fault::LostLease.happen(site, None, Duration::ZERO)).await;
-        check_service(site).await;
+/// The smallest set-up, with only those settings that add a guard or a fence.
+fn overtaking_settings(set_up: Option<SetUp>) -> Settings {
+    let drawn = one_of(&[SetUp::draw(), SetUp::ClusterBucket, SetUp::ClusterDirectory]);
+    let mut settings = Settings::smallest(set_up.unwrap_or(drawn));
+    settings
+        .features
+        .extend(chance::one_in(2).then_some(Feature::Gateway));
+    if chance::one_in(2) {
+        return settings;
+    }
+
+    settings.are_defaults = false;
+    settings.features.push(Feature::Immutable);
+    settings.caches_descriptors = !chance::one_in(3);
+    settings.undo = chance::one_in(4).then_some(settings.pace);
+    settings.retention = chance::one_in(2).then_some(Retention {
+        newest: 1,
+        pulled_within: None,
+        undo: settings.pace,
+        in_use: settings.pace,
+    });
+    settings
+}
+
+async fn overtaking(site: &Site) {
+    for _change in 0..OVERTAKINGS {
+        Box::pin(Fault::Overtaking.happen(site, None, Duration::ZERO)).await;
+        sleep(LANDS_WITHIN).await;
         inspection::check(site);
+        check_service(site).await;
     }
 }
 
@@ -134,9 +166,7 @@ async fn first_to<T>(site: &Site, moment: Moment, cause: impl Future<Output = T>
 
 async fn pause(node: Address) {
     trace::event(format_args!("{node} is paused until it has lost its lease"));
-    host::set_paused(node, true);
-    sleep(PAUSE).await;
-    host::set_paused(node, false);
+    faults::pause(node, PAUSE).await;
 }
 
 async fn expect_problem(site: &Site, subject: &str) {

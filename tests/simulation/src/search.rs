@@ -186,13 +186,20 @@ impl Runner {
 }
 
 impl Overrides {
-    fn arguments(&self) -> Vec<String> {
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let script = self
+            .script
+            .map(|script| list_argument("--script", &[script]));
         let set_up = self
             .set_up
             .map(|set_up| list_argument("--set-up", &[set_up]));
         let defaults = self
             .defaults
             .map(|defaults| format!("--defaults={defaults}"));
+        let features = self
+            .features
+            .as_ref()
+            .map(|features| list_argument("--features", features));
         let nodes = self.nodes.map(|nodes| format!("--nodes={nodes}"));
         let faults = self
             .faults
@@ -205,10 +212,12 @@ impl Overrides {
         let conditions = self
             .ignore_delete_conditions
             .then(|| "--ignore-delete-conditions".to_owned());
-        [set_up, defaults, nodes, faults, actions, conditions]
-            .into_iter()
-            .flatten()
-            .collect()
+        [
+            script, set_up, defaults, features, nodes, faults, actions, conditions,
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The set-up, size and configuration of a registry, as a seed draws them.
 
+mod features;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use serde_json::{Value, json};
 use crate::image::Repository;
 use crate::storage::Storage;
 use crate::world::Address;
+pub(crate) use features::{Feature, MIRROR};
 
 pub(crate) const CLUSTER_SECRET: &str = "b8Qm2vXk7TfR9wLc4HzN6pJd";
 
@@ -45,6 +48,9 @@ impl SetUp {
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) set_up: SetUp,
+    pub(crate) features: Vec<Feature>,
+    /// It is the upstream or the peer of the registry under test.
+    pub(crate) is_remote: bool,
     /// The file leaves out all that follows `pace`, which then has the values that the manual names as defaults.
     pub(crate) are_defaults: bool,
     /// A single registry has none.
@@ -93,6 +99,8 @@ impl Settings {
         let is_cluster = !set_up.is_single();
         Self {
             set_up,
+            features: Vec::new(),
+            is_remote: false,
             are_defaults: true,
             members: is_cluster.into(),
             nodes: 1 + u16::from(is_cluster),
@@ -124,6 +132,7 @@ impl Settings {
             };
         }
 
+        settings.features = Feature::draw(are_defaults);
         if are_defaults {
             settings.pace = Duration::from_mins(one_of(&[4, 60, 720, 1_440, 4_320]));
             settings
@@ -226,6 +235,7 @@ impl Settings {
         }
 
         let mut file = settings.drawn_sections();
+        self.add_features(node, &mut file);
         file["version"] = json!("0.1");
         file["log"] = json!({"accesslog": {"disabled": true}});
         file["http"] = json!({"addr": ":5000", "relativeurls": true});

@@ -12,7 +12,8 @@ use crate::cluster::Cluster;
 use crate::history::succeeds_in_time;
 use crate::image::{ImageId, Tag};
 use crate::model::{Model, Periods, Span};
-use crate::settings::Settings;
+use crate::settings::{Feature, Settings};
+use crate::webhooks::Endpoint;
 use crate::world::{self, clock, trace};
 
 /// The records of a request are saved within this time after its answer, and jobs end that a skip has made due.
@@ -21,12 +22,24 @@ pub(crate) const SETTLING: Duration = Duration::from_secs(3);
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
     pub(crate) model: RefCell<Model>,
+    /// The upstream of its mirror, or its peer.
+    pub(crate) remote: Option<Rc<Self>>,
+    pub(crate) endpoint: Option<Rc<Endpoint>>,
 }
 
 impl Site {
     /// Its machines run from now on.
     pub(crate) fn start(settings: Settings) -> Rc<Self> {
+        let endpoint = settings
+            .has(Feature::Webhooks)
+            .then(Rc::<Endpoint>::default);
+        if let Some(endpoint) = endpoint.clone() {
+            spawn_local(async move { endpoint.serve().await });
+        }
+
         let site = Rc::new(Self {
+            endpoint,
+            remote: settings.of_remote().map(Self::start),
             model: RefCell::new(Model::new(settings.clone())),
             cluster: Cluster::new(settings),
         });
@@ -74,6 +87,13 @@ impl Site {
         };
         let expected: Vec<String> = answers.into_iter().map(name).collect();
         let subjects = [&expected[..], &[tag.to_string(), name(found)]].concat();
+        if expected.is_empty() {
+            return trace::violated(
+                &subjects,
+                format_args!("the immutable tag {tag} has accepted two images"),
+            );
+        }
+
         let expected = expected.join(" or ");
         trace::violated(
             &subjects,

@@ -63,7 +63,9 @@ pub(crate) async fn drill(site: &Site, fault: impl AsyncFnOnce(Duration)) {
     let asking = async {
         sleep(NOTICED_WITHIN).await;
         let is_down = |address: &Address| !host::exists(*address) || host::is_paused(*address);
-        let down = site.cluster.addresses().into_iter().find(is_down);
+        let mut machines = site.cluster.addresses();
+        machines.retain(|address| *address != Address::Gateway);
+        let down = machines.into_iter().find(is_down);
         (down, ask(site).await)
     };
     let happening = fault(NOTICED_WITHIN + ANSWERS_WITHIN);

@@ -11,12 +11,12 @@ use roadstead_seeded::chance;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, Push};
+use crate::client::{Client, CopySource, Push};
 use crate::image::{Image, Repository, Tag};
-use crate::operator;
-use crate::settings::one_of;
+use crate::settings::{Feature, one_of};
 use crate::site::Site;
 use crate::world::trace::{self, Detail};
+use crate::{operator, remote};
 
 /// The most images that run on machines at a time.
 const DEPLOYMENTS: usize = 2;
@@ -41,6 +41,8 @@ pub(crate) enum Action {
     /// With one chunk in each round
     SlowPush,
     AbandonedPush,
+    /// Uploads bytes under the digest of others
+    WrongBytes,
     Pull,
     /// From now on, an image is pulled in each round
     Deploy,
@@ -50,6 +52,18 @@ pub(crate) enum Action {
     Collect,
     CollectNow,
     RunRetention,
+    /// Three clients push their images to one immutable tag at the same time
+    Release,
+    /// Moves or deletes a tag at the remote registry
+    ChangeRemote,
+    /// Of a tag of the remote registry, through the mirror or from its copy
+    PullCopy,
+}
+
+impl Action {
+    pub(crate) fn needs_feature(self) -> bool {
+        matches!(self, Self::Release | Self::ChangeRemote | Self::PullCopy)
+    }
 }
 
 pub(crate) struct Workload {
@@ -68,9 +82,13 @@ impl Workload {
             Some(_) => Repository::Builds,
             None => Repository::App,
         };
+        let first = match site.cluster.settings.quota {
+            Some(_) => Repository::Library,
+            None => one_of(&Repository::LOCAL),
+        };
         Self {
             site,
-            repositories: [one_of(&Repository::ALL), second],
+            repositories: [first, second],
             slow_pushes: RefCell::default(),
             deployments: RefCell::default(),
             reusers: RefCell::default(),
@@ -80,6 +98,7 @@ impl Workload {
     pub(crate) async fn act(self: &Rc<Self>, action: Action) {
         let site = &*self.site;
         let client = Client::behind_balancer(site);
+        let settings = &site.cluster.settings;
         let earlier = self.earlier_push();
 
         match (action, earlier) {
@@ -92,6 +111,7 @@ impl Workload {
                 self.continue_slowly(Push::new(image, tag, true, 4)).await;
             }
             (Action::Reuse, _) => Box::pin(self.begin_reuse()).await,
+            (Action::WrongBytes, _) => client.upload_wrong_bytes(&self.new_image().0).await,
             (Action::Race, _) => self.race().await,
             (Action::AbandonedPush, _) => self.abandon_push().await,
             (Action::Pull, Some((image, tag))) => pull(client, &image, tag.as_ref()).await,
@@ -113,7 +133,9 @@ impl Workload {
             (Action::DeleteTag, Some((image, Some(tag)))) if has_moving_tags(&image) => {
                 self.watched(Some(&tag), client.delete_tag(&tag)).await;
             }
-            (Action::Restore, Some((image, Some(tag)))) if has_moving_tags(&image) => {
+            (Action::Restore, Some((image, Some(tag))))
+                if has_moving_tags(&image) && !tag.is_release() =>
+            {
                 operator::restore(site, &image, &tag).await;
             }
             (Action::Collect, _) => {
@@ -122,9 +144,14 @@ impl Workload {
             (Action::CollectNow, _) => {
                 operator::collect(site, true, chance::one_in(2)).await;
             }
-            (Action::RunRetention, _) if site.cluster.settings.retention.is_some() => {
+            (Action::RunRetention, _) if settings.retention.is_some() => {
                 operator::run_retention(site).await;
             }
+            (Action::Release, _) if settings.has(Feature::Immutable) => self.release().await,
+            (Action::ChangeRemote, _) if let Some(remote) = &site.remote => {
+                remote::change_tag(remote).await
+            }
+            (Action::PullCopy, _) if site.remote.is_some() => self.pull_copy().await,
             // Also in place of an action that has nothing to act on.
             _ => {
                 let (image, tag) = self.new_image();
@@ -212,6 +239,41 @@ impl Workload {
         join_all(racers).await;
     }
 
+    async fn release(&self) {
+        let client = Client::behind_balancer(&self.site);
+        let tag = Tag::release(chance::within(0..6));
+        let push = async |()| {
+            let image = self.site.model.borrow_mut().new_image(tag.repository);
+            Push::new(image, Some(tag.clone()), true, 1)
+                .send_parts(client)
+                .await
+        };
+        let pushes = join_all([(); 3].map(push)).await;
+
+        let racers = pushes.into_iter().flatten().map(async |push| {
+            sleep(chance::millis(0..30)).await;
+            push.finish(client).await;
+            client.resolve(&tag).await;
+        });
+        join_all(racers).await;
+    }
+
+    /// Several machines pull at once, and so share the downloads.
+    async fn pull_copy(&self) {
+        let settings = &self.site.cluster.settings;
+        let mut sources = Vec::new();
+        sources.extend(settings.has(Feature::Mirror).then_some(CopySource::Mirror));
+        sources.extend(
+            settings
+                .has(Feature::Sites)
+                .then_some(CopySource::Replication),
+        );
+        let (source, tag) = (one_of(&sources), remote::moving_tag());
+
+        let client = Client::behind_balancer(&self.site);
+        join_all((0..chance::within(1..4)).map(|_machine| client.pull_copy(source, &tag))).await;
+    }
+
     async fn continue_slowly(&self, mut push: Push) {
         if push
             .step(Client::behind_balancer(&self.site))
@@ -273,9 +335,7 @@ impl Workload {
         let tag = if has_moving_tags(&image) {
             (!chance::one_in(8)).then(|| moving_tag(&image))
         } else {
-            // If `build-5` followed `build-31`, retention would suspect `skopeo sync`, and wait for the operator.
-            let name = format!("build-{:03}", image.id.0);
-            Some(Tag { repository, name })
+            Some(Tag::of_build(&image))
         };
         (image, tag)
     }

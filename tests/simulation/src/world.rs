@@ -4,6 +4,7 @@
 //! A message arrives in a later tick than it was sent in, so the order of the hosts within a tick does not matter.
 
 pub(crate) mod clock;
+mod connections;
 pub(crate) mod host;
 pub(crate) mod network;
 pub(crate) mod scratch;
@@ -23,11 +24,39 @@ pub(crate) enum Address {
     Member(u16),
     #[display("node-{_0}")]
     Node(u16),
+    /// A name for all nodes: each connection goes to one that listens.
+    #[display("balancer")]
+    Balancer,
+    #[display("gateway")]
+    Gateway,
+    /// A single registry at another place.
+    #[display("remote")]
+    Remote,
+    /// The receiver of webhooks.
+    #[display("endpoint")]
+    Endpoint,
     #[display("bucket")]
     Bucket,
     /// The machine of the clients and the operator, which never fails.
     #[display("client")]
     Client,
+}
+
+impl Address {
+    /// Whether it runs a registry.
+    pub(crate) fn is_node(self) -> bool {
+        matches!(self, Self::Node(_) | Self::Remote)
+    }
+
+    fn of_host(name: &str) -> Option<Self> {
+        match name.strip_prefix("node-") {
+            _ if name == Self::Balancer.to_string() => network::any_listening_node(),
+            Some(number) => number.parse().ok().map(Self::Node),
+            None => [Self::Remote, Self::Endpoint]
+                .into_iter()
+                .find(|address| address.to_string() == name),
+        }
+    }
 }
 
 thread_local! {
@@ -36,6 +65,7 @@ thread_local! {
 
 /// Runs `main` at [`Address::Client`], and the hosts that it starts, until it ends or a promise is violated.
 pub(crate) fn run(main: impl Future<Output = ()> + 'static) {
+    roadstead_dialler::simulate_network(connections::open);
     host::start(Address::Client, main);
     while host::exists(Address::Client) && !trace::is_violated() {
         clock::advance(SKIP.take());

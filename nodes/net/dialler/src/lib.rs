@@ -4,6 +4,7 @@
 
 mod addresses;
 mod resolver;
+mod simulated;
 
 use std::net::ToSocketAddrs as _;
 use std::sync::LazyLock;
@@ -11,6 +12,7 @@ use std::sync::LazyLock;
 pub use addresses::Addresses;
 use resolver::Resolver;
 pub use resolver::{DnsError, HostKind};
+pub use simulated::{SimulatedConnecting, connect_in_simulation, simulate_network};
 
 static RESOLVER: LazyLock<Resolver> =
     LazyLock::new(|| Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())));

@@ -10,8 +10,11 @@ use http::uri::Scheme;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::rt::TokioIo;
+use roadstead_dialler::connect_in_simulation;
 use roadstead_util::error_chain;
+use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 use tower::Service;
 
 use crate::client::BoxError;
@@ -26,7 +29,8 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(30);
 type Opening<S> = Pin<Box<dyn Future<Output = Result<S, BoxError>> + Send>>;
 /// A connection to a host or to a proxy.
 type RoutedStream = MaybeHttpsStream<TokioIo<TcpStream>>;
-type LimitedStream = TokioIo<ResponseLimit<TokioIo<MaybeHttpsStream<RoutedStream>>>>;
+type RealOrSimulated = Either<TokioIo<MaybeHttpsStream<RoutedStream>>, DuplexStream>;
+type LimitedStream = TokioIo<ResponseLimit<RealOrSimulated>>;
 
 /// Connects to the host of a URL.
 #[derive(Clone, Debug)]
@@ -72,9 +76,14 @@ impl Service<Uri> for Connector {
 
             let proxy = route.options.proxies.proxy_for(&url);
             let to_proxy = proxy.is_some_and(|proxy| route.is_read_by(&proxy, &url));
-            let tls = route.options.trust.config_for(&url).await?;
-            let stream = HttpsConnector::from((route, tls)).call(url).await?;
-            let limited = ResponseLimit::new(TokioIo::new(stream), limit, to_proxy, permit);
+            let stream = if let Some(connecting) = url.host().and_then(connect_in_simulation) {
+                Either::Right(connecting.await?)
+            } else {
+                let tls = route.options.trust.config_for(&url).await?;
+                let stream = HttpsConnector::from((route, tls)).call(url).await?;
+                Either::Left(TokioIo::new(stream))
+            };
+            let limited = ResponseLimit::new(stream, limit, to_proxy, permit);
             Ok(TokioIo::new(limited))
         })
     }

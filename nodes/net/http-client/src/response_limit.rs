@@ -11,6 +11,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::either::Either;
 
 /// Two of the HTTP library's largest reads: one waits for the consumer while the next is made.
 const LARGE_READS: usize = 1 << 20;
@@ -90,8 +91,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ResponseLimit<S> {
     }
 }
 
-impl<S: Connection> Connection for ResponseLimit<S> {
+impl<S: Connection, T> Connection for ResponseLimit<Either<S, T>> {
     fn connected(&self) -> Connected {
-        self.stream.connected().proxy(self.to_proxy)
+        let connected = match &self.stream {
+            Either::Left(stream) => stream.connected(),
+            Either::Right(_simulated) => Connected::new(),
+        };
+        connected.proxy(self.to_proxy)
     }
 }

@@ -13,12 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use crate::options::{EventQueueLimits, QueueLocation};
 use crate::stats::EndpointCounters;
 use store::{QueueChange, QueueStore, SeriesRow};
-use writer::QueueWriter;
 
 pub(crate) use names::{
     QueueKey, QueueLayout, is_of_pulls, is_set_aside, pull_queue_of, shown_name,
 };
 pub(crate) use store::QueueStoreError;
+pub(crate) use writer::{QueueWriter, RunningWriter};
 
 /// Queued messages to the thread at most.
 const WAITING_MESSAGES: usize = 4096;
@@ -133,17 +133,17 @@ pub(crate) struct Outbox {
     shown: Arc<PublishedState>,
 }
 
-/// The thread that owns the queues.
-pub(crate) type Thread = std::thread::JoinHandle<()>;
+pub(crate) type StartWriter = fn(QueueWriter) -> std::io::Result<RunningWriter>;
 
 impl Outbox {
-    /// Opens the queues and starts the thread that owns them. Blocks.
+    /// Opens the queues, and passes their writer to `start`. Blocks.
     pub(crate) fn open(
         home: QueueLocation,
         keys: Vec<QueueKey>,
         limits: EventQueueLimits,
         tallies: Vec<Arc<EndpointCounters>>,
-    ) -> Result<(Self, Thread), QueueOpenError> {
+        start: StartWriter,
+    ) -> Result<(Self, RunningWriter), QueueOpenError> {
         let named = match &home {
             QueueLocation::File(path) => path.display().to_string(),
             QueueLocation::Memory => "in memory".to_owned(),
@@ -160,14 +160,16 @@ impl Outbox {
         }
         let store = store.map_err(failed)?;
         let again = Box::new(move || QueueStore::open(&home, &keys, limits));
-        Self::over(store, again, tallies).map_err(|error| failed(error.into()))
+        let (outbox, writer) = Self::over(store, again, tallies);
+        let running = start(writer).map_err(|error| failed(error.into()))?;
+        Ok((outbox, running))
     }
 
     fn over(
         store: QueueStore,
         again: writer::Reopen,
         tallies: Vec<Arc<EndpointCounters>>,
-    ) -> Result<(Self, Thread), std::io::Error> {
+    ) -> (Self, QueueWriter) {
         let (messages, received) = mpsc::channel(WAITING_MESSAGES);
         let shown = Arc::new(PublishedState {
             opening: AtomicU64::new(0),
@@ -175,15 +177,12 @@ impl Outbox {
             empty: tallies.iter().map(|_| watch::Sender::new(true)).collect(),
         });
         let writer = QueueWriter::new(store, again, tallies, received, Arc::clone(&shown));
-        let thread = std::thread::Builder::new()
-            .name("events".to_owned())
-            .spawn(move || writer.run())?;
         let outbox = Self {
             messages,
             room: Arc::new(Semaphore::new(WAITING_BYTES)),
             shown,
         };
-        Ok((outbox, thread))
+        (outbox, writer)
     }
 
     /// Stores an event, and returns when it is on the disk. Waits while the disk is slow.

@@ -21,8 +21,8 @@ use crate::event::{Event, EventKind};
 use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
 use crate::outbox::{
-    MAX_ENVELOPE, Outbox, QueueKey, QueueLayout, QueueOpenError, QueueStoreError, Thread,
-    shown_name,
+    MAX_ENVELOPE, Outbox, QueueKey, QueueLayout, QueueOpenError, QueueStoreError, QueueWriter,
+    RunningWriter, StartWriter, shown_name,
 };
 use crate::stats::{EndpointCounters, EndpointStats};
 
@@ -157,7 +157,7 @@ impl Events {
 pub struct NotificationService {
     deliverers: Vec<Deliverer>,
     events: Events,
-    thread: Option<Thread>,
+    writer: Option<RunningWriter>,
     keys: Vec<QueueKey>,
     handover: Option<Handover>,
 }
@@ -165,6 +165,20 @@ pub struct NotificationService {
 impl NotificationOptions {
     /// Validates all settings, opens the queues, and creates the clients. Blocks.
     pub fn build(self) -> Result<(NotificationService, Events), NotificationBuildError> {
+        self.build_with(QueueWriter::start_thread)
+    }
+
+    /// For a simulation, which no thread may disturb: a task writes the queues.
+    pub fn build_without_thread(
+        self,
+    ) -> Result<(NotificationService, Events), NotificationBuildError> {
+        self.build_with(|writer| Ok(writer.start_task()))
+    }
+
+    fn build_with(
+        self,
+        start: StartWriter,
+    ) -> Result<(NotificationService, Events), NotificationBuildError> {
         let (endpoints, home) = (self.settings.endpoints, self.home);
         let destinations = destinations(&endpoints)?;
         let mut needed = destinations.iter();
@@ -189,7 +203,7 @@ impl NotificationOptions {
         let tally = |key: &QueueKey| Arc::new(EndpointCounters::new(shown_name(&key.0)));
         let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
         let limits = self.limits.at(&home);
-        let (outbox, thread) = Outbox::open(home, keys, limits, tallies.clone())?;
+        let (outbox, writer) = Outbox::open(home, keys, limits, tallies.clone(), start)?;
         for (index, (url, headers)) in destinations.into_iter().enumerate() {
             let options = &endpoints[index];
             let endpoint = Arc::new(HttpEndpoint {
@@ -223,7 +237,7 @@ impl NotificationOptions {
             outbox: Some(outbox),
             orphaned: Arc::default(),
         }));
-        (service.events, service.thread) = (events.clone(), Some(thread));
+        (service.events, service.writer) = (events.clone(), Some(writer));
         Ok((service, events))
     }
 }
@@ -275,12 +289,11 @@ impl NotificationService {
         } else {
             delivering.await;
         }
-        let Some((outbox, thread)) = outbox.zip(self.thread) else {
+        let Some((outbox, writer)) = outbox.zip(self.writer) else {
             return;
         };
         outbox.close().await;
-        let ended = tokio::task::spawn_blocking(move || thread.join()).await;
-        if !matches!(ended, Ok(Ok(()))) {
+        if writer.has_panicked().await {
             tracing::error!("notifications: the thread that stores events panicked");
         }
     }

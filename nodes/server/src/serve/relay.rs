@@ -22,10 +22,9 @@ use roadstead_metadata_client::BUDGET;
 use roadstead_storage_driver::layout::own::NODE_ADDRESSES;
 use roadstead_storage_driver::{Driver, Put};
 use roadstead_telemetry::metrics::GatewayMetrics;
-use roadstead_util::{Supervisor, system_clock};
+use roadstead_util::system_clock;
 
-use crate::node::NodeParts;
-use crate::node::telemetry::Telemetry;
+use crate::Node;
 use crate::wiring::{self, metadata, side_server};
 
 /// A check reads only memory.
@@ -33,11 +32,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
 /// `None` for a single registry.
-pub(super) async fn start(
-    parts: &NodeParts,
-    telemetry: &Telemetry,
-    workers: &Supervisor,
-) -> Result<Option<Arc<Relay>>> {
+pub async fn start(node: &Node) -> Result<Option<Arc<Relay>>> {
+    let Node {
+        parts, telemetry, ..
+    } = node;
+    let workers = &parts.workers;
     let Some(node) = &parts.membership.node else {
         return Ok(None);
     };
@@ -52,7 +51,7 @@ pub(super) async fn start(
     connector.as_node = Some((node.credentials.clone(), Arc::clone(&node.identity)));
     connector.own_socket = parts.listeners.iter().find_map(Listener::local_addr);
 
-    let remote = Arc::new(metadata::client(config, BUDGET)?);
+    let remote = Arc::new(metadata::client_on(&*parts.platform, config, BUDGET)?);
     let members = metadata::members(config)?;
 
     // Only a machine keeps its gateway running. A separate node starts it on demand.

@@ -53,7 +53,7 @@ impl SessionDirectory {
 
     fn open_at(path: PathBuf, platform: &dyn Platform) -> Result<Self> {
         std::fs::create_dir_all(&path)?;
-        let metadata = platform.local_log(LogLocation::File(path.join(SESSIONS)))?;
+        let metadata = super::open_local_log(platform, LogLocation::File(path.join(SESSIONS)))?;
         let owner = owner(&path.join(OWNER))?;
         Ok(Self {
             path,

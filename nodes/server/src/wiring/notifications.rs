@@ -15,6 +15,7 @@ use roadstead_webhooks::{
 };
 use uuid::Uuid;
 
+use crate::Platform;
 use crate::storage::OpenStorage;
 
 /// `None` if the storage cannot keep events.
@@ -75,6 +76,7 @@ impl Roster for Leases {
 pub(crate) async fn build(
     config: &Config,
     store: &OpenStorage,
+    platform: &dyn Platform,
     is_offline: bool,
 ) -> Result<(NotificationService, Events)> {
     let file = store.events.clone();
@@ -85,7 +87,12 @@ pub(crate) async fn build(
         home,
         limits: EventQueueLimits::default(),
     };
-    let (mut service, events) = match options.build() {
+    let built = if platform.has_threads() {
+        options.build()
+    } else {
+        options.build_without_thread()
+    };
+    let (mut service, events) = match built {
         Err(error) if error.is_in_use() => bail!(
             "metadata.dir: {error}; give each node a metadata.dir of its own, also where several run on one machine"
         ),

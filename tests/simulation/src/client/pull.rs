@@ -10,7 +10,7 @@ use crate::model::Pull;
 use crate::world::trace;
 
 /// Marks an answer from a node's memory during an outage of the bucket, for which the manual allows an old tag.
-const STALE: &str = "roadstead-stale";
+pub(super) const STALE: &str = "roadstead-stale";
 
 impl Client<'_> {
     /// Reads only the tag's manifest.
@@ -77,13 +77,7 @@ impl Client<'_> {
     }
 
     async fn download(self, image: &Image, blob: &Blob) -> Answer {
-        let kind = if blob.is_manifest() {
-            "manifests"
-        } else {
-            "blobs"
-        };
-        let path = format!("/v2/{}/{kind}/{}", image.repository, blob.digest);
-        let answer = self.get(&path).await;
+        let answer = self.get(&format!("/v2/{}", image.path_of(blob))).await;
 
         if blob.is_manifest() {
             self.site.model.borrow_mut().digest_requests.push(Pull {
@@ -95,7 +89,7 @@ impl Client<'_> {
         answer
     }
 
-    async fn get(mut self, path: &str) -> Answer {
+    pub(super) async fn get(mut self, path: &str) -> Answer {
         self.writes = false;
         self.ask(Method::GET, path).await
     }

@@ -167,7 +167,7 @@ impl Push {
         }
 
         let mounted_from = match self.source {
-            LayerSource::Any => blob.is_base_layer().then(|| one_of(&Repository::ALL)),
+            LayerSource::Any => blob.is_base_layer().then(|| one_of(&Repository::LOCAL)),
             LayerSource::Upload => None,
             LayerSource::Mount(repository) => Some(repository),
         };
@@ -230,6 +230,9 @@ impl Push {
         };
 
         let is_justified = match answer.status {
+            400 if error.contains("TAG_INVALID") => self.tag.as_ref().is_some_and(|tag| {
+                tag.is_release() && model.may_have_other_image(tag, self.image.id)
+            }),
             400 => {
                 let mut missing = self
                     .image

@@ -59,7 +59,12 @@ pub(super) async fn run(id: u16, members: u16, disk: Disk, drain: CancellationTo
     Ok(server.run_without_listener(drain).await?)
 }
 
-async fn answer(routes: Routes, Incoming { request, mut reply }: Incoming) {
+async fn answer(
+    routes: Routes,
+    Incoming {
+        request, mut reply, ..
+    }: Incoming,
+) {
     let method = request.uri().path().rsplit('.').next().unwrap_or_default();
     let counted = format!("members: {method}");
     count_request(&counted, request.body().len());

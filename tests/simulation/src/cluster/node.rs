@@ -1,32 +1,29 @@
 //! The process of a real node or single registry, on a simulated machine.
 
-use std::io;
 use std::sync::Arc;
 
 use anyhow::Result;
 use async_trait::async_trait;
-use http::Response;
-use http_body_util::BodyExt as _;
 use roadstead_admin::{AdminReply, Envelope, Handler};
 use roadstead_config::{Config, DriverKind};
-use roadstead_http_server::{Readiness, RequestHandle};
+use roadstead_gateway::Relay;
+use roadstead_http_server::Readiness;
 use roadstead_metadata_client::transport::Connect;
-use roadstead_metadata_client::{BootClock, LocalMetadata, LogLocation, LogOpenError, NodeId};
+use roadstead_metadata_client::{BootClock, NodeId};
 use roadstead_objects::{Failure, ObjectDriver, fence, list};
 use roadstead_seeded::chance;
+use roadstead_server::serve::relay;
 use roadstead_server::wiring::bucket::Writers;
 use roadstead_server::{Environment, Node, NodeStart, Platform, ServerRole};
 use roadstead_storage_driver::{Driver, FilesystemDriver};
 use roadstead_util::{Clock, Supervisor, system_clock};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::member::Connector;
+use super::port::Port;
 use crate::settings::SetUp;
 use crate::storage::{Storage, directory};
-use crate::world::network::{self, Incoming};
 use crate::world::{Address, clock};
 
 #[derive(derive_more::Debug)]
@@ -70,28 +67,22 @@ pub(super) async fn run(
     let NodeStart::Ready(node) = Box::pin(Node::start(&config, environment)).await? else {
         return Ok(());
     };
+    let relay = relay::start(&node).await?;
+    let identity = node.identity();
     let node = node.begin_serving(Vec::new(), None).await?;
 
     let answering = answer_commands(node.commands(), commands);
     tokio::spawn(drain.clone().run_until_cancelled_owned(answering));
 
-    let requests = TaskTracker::new();
-    let mut port = network::listen(address);
-    while let Some(Some(Incoming { request, reply })) = drain.run_until_cancelled(port.recv()).await
-    {
-        let request = request.map(axum::body::Body::from);
-        let responding = node.service().respond(request, RequestHandle::default());
-        requests.spawn(async move {
-            let Ok(response) = responding.await;
-            let (head, body) = response.into_parts();
-            let body = body.collect().await.map_err(io::Error::other);
-            reply.send(body.map(|body| Response::from_parts(head, body)));
-        });
-    }
-
-    drop(port);
-    requests.close();
-    let _or_cut_off = timeout(config.http.drain_timeout, requests.wait()).await;
+    let service = node.service();
+    let port = Port {
+        address,
+        service: Relay::around(relay, move |request, handle| {
+            service.respond(request, handle)
+        }),
+        identity,
+    };
+    port.serve(&drain, config.http.drain_timeout).await;
     Box::pin(node.stop()).await.map(drop)
 }
 
@@ -144,8 +135,8 @@ impl Platform for NodeMachine {
         false
     }
 
-    fn local_log(&self, location: LogLocation) -> Result<LocalMetadata, LogOpenError> {
-        LocalMetadata::open_without_thread(location, system_clock())
+    fn has_threads(&self) -> bool {
+        false
     }
 
     fn member_connector(&self, _config: &Config) -> Result<Arc<dyn Connect>> {

@@ -163,6 +163,16 @@ impl Model {
         blobs.any(|other| other.digest == blob.digest)
     }
 
+    /// The bytes that the images of [`Repository::Library`] must not exceed. A restoration may exceed them.
+    pub(crate) fn enforced_quota(&self) -> Option<u64> {
+        let mut restored = self
+            .restorations
+            .iter()
+            .filter_map(|number| self.attempts.all()[*number].tag());
+        let is_exceeded = restored.any(|tag| tag.repository == Repository::Library);
+        self.settings.quota.filter(|_| !is_exceeded)
+    }
+
     /// False while all images that clients have begun to push fit into the quota together.
     pub(crate) fn may_exceed_quota(&self, repository: Repository) -> bool {
         let images = self
@@ -208,8 +218,12 @@ impl Model {
             self.settings.undo.unwrap_or_default()
         };
 
-        // Clients change no tag that a rule names.
-        let of_untagging = self.rule_for(image).map_or(of_clients, |rule| rule.undo);
+        let may_be_moved = self.may_have_other_image(tag, image);
+        let of_untagging = match self.rule_for(image) {
+            Some(rule) if may_be_moved => rule.undo.min(of_clients),
+            Some(rule) => rule.undo,
+            None => of_clients,
+        };
         self.end_of(untagged, of_untagging)
             .min(self.end_of(deleted, of_clients))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, Model, Span};
+use super::{Attempt, Change, Model, Span};
 use crate::image::{ImageId, Repository, Tag};
 use crate::settings::Retention;
 use crate::world::clock::Time;
@@ -17,7 +17,46 @@ impl Model {
         if images.any(|image| self.may_be_removed_by_rule(image, tag, read)) {
             answers.insert(None);
         }
+
+        for image in self.immutable_images(tag, read) {
+            answers.retain(|answer| *answer == Some(image));
+        }
         answers
+    }
+
+    /// The images that an immutable tag must still have. Two mean that it was overwritten.
+    fn immutable_images(&self, tag: &Tag, read: Span) -> Vec<ImageId> {
+        let may_be_deleted = |push: &Attempt, image: ImageId| {
+            let mut deletions = self
+                .attempts
+                .changes_of(tag)
+                .filter(|change| matches!(change.change, Change::DeleteTag(_)));
+            deletions.any(|deletion| !deletion.span.precedes(push.span))
+                || self.attempts.deleted_from(&image, push.span) <= read.ended
+        };
+
+        let changes = self.attempts.changes_of(tag);
+        changes
+            .filter(|change| tag.is_release() && change.is_acknowledged_before(read))
+            .filter_map(|change| {
+                change
+                    .pushed()
+                    .filter(|image| !may_be_deleted(change, *image))
+            })
+            .collect()
+    }
+
+    /// Whether a client has tried to give another image to the tag.
+    pub(crate) fn may_have_other_image(&self, tag: &Tag, image: ImageId) -> bool {
+        let mut pushed = self.attempts.changes_of(tag).filter_map(Attempt::pushed);
+        pushed.any(|other| other != image)
+    }
+
+    /// Whether a client has tried to give this image to the tag.
+    pub(crate) fn has_had(&self, tag: &Tag, image: ImageId) -> bool {
+        self.attempts
+            .changes_of(tag)
+            .any(|change| change.pushed() == Some(image))
     }
 
     /// Whether so many of the `tagged` images are certainly newer that the rule must remove this image's tag.
@@ -63,7 +102,7 @@ impl Model {
     pub(super) fn rule_for(&self, image: ImageId) -> Option<Retention> {
         match self.images[image.0].repository {
             Repository::Builds => self.settings.retention,
-            Repository::App | Repository::Library => None,
+            Repository::App | Repository::Library | Repository::Shared => None,
         }
     }
 

@@ -42,7 +42,7 @@ impl StorageRequest {
     }
 
     pub(crate) fn is_of_node(&self) -> bool {
-        matches!(self.from, Address::Node(_))
+        self.from.is_node()
     }
 
     pub(crate) fn is_read(&self) -> bool {
@@ -75,22 +75,37 @@ pub(crate) enum Fate {
     Unanswered,
 }
 
-/// The requests of nodes with this operation, whose key contains this text.
+/// The requests of nodes with this operation, whose key contains this text. An empty operation stands for all.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment(pub(crate) &'static str, pub(crate) &'static str);
 
 impl Moment {
     pub(crate) fn is(self, request: &StorageRequest) -> bool {
         let Self(operation, part_of_key) = self;
-        request.is_of_node() && request.operation == operation && request.key.contains(part_of_key)
+        request.is_of_node()
+            && request.operation.starts_with(operation)
+            && request.key.contains(part_of_key)
     }
 }
 
 #[derive(Debug)]
 struct Stall {
     moment: Moment,
+    /// So many such requests pass first.
+    skipped: u64,
     time: Duration,
     begun: oneshot::Sender<StorageRequest>,
+}
+
+impl Stall {
+    fn takes(&mut self, request: &StorageRequest) -> bool {
+        if !self.moment.is(request) {
+            return false;
+        }
+        let is_due = self.skipped == 0;
+        self.skipped = self.skipped.saturating_sub(1);
+        is_due
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -165,15 +180,17 @@ impl Traffic {
         requests
     }
 
-    /// Holds up one of the next such requests for `time`, and reports it when it arrives.
+    /// Lets some such requests pass, holds up the next for `time`, and reports it when it arrives.
     pub(crate) fn stall(
         &mut self,
         moment: Moment,
+        skipped: u64,
         time: Duration,
     ) -> oneshot::Receiver<StorageRequest> {
         let (begun, request) = oneshot::channel();
         self.stalls.push(Stall {
             moment,
+            skipped,
             time,
             begun,
         });
@@ -187,8 +204,11 @@ impl Traffic {
     /// The time between the arrival of a request and its effect.
     pub(super) fn delay(&mut self, request: &StorageRequest) -> Duration {
         self.stalls.retain(|stall| !stall.begun.is_closed());
-        let is_due = |stall: &Stall| stall.moment.is(request) && chance::one_in(2);
-        if let Some(due) = self.stalls.iter().position(is_due) {
+        if let Some(due) = self
+            .stalls
+            .iter_mut()
+            .position(|stall| stall.takes(request))
+        {
             let stall = self.stalls.remove(due);
             let _is_open = stall.begun.send(request.clone());
             return stall.time;

@@ -61,12 +61,11 @@ impl Workload {
 
     async fn reuse_at_last_moment(&self) {
         let site = &*self.site;
-        let stalled = site
-            .cluster
-            .storage
-            .traffic
-            .lock()
-            .stall(one_of(&MOMENTS), STALL);
+        let stalled = site.cluster.storage.traffic.lock().stall(
+            one_of(&MOMENTS),
+            one_of(&[0, 0, 0, 1, 1, 2, 4]),
+            STALL,
+        );
         let Ok(request) = stalled.await else {
             return;
         };

@@ -182,6 +182,11 @@ pub(crate) fn kill(address: Address) {
     KILLED.with_borrow_mut(|killed| killed.extend(host));
 }
 
+/// The host whose task calls this.
+pub(super) fn running() -> Address {
+    RUNNING.get().expect("a task of a host").host
+}
+
 pub(crate) fn exists(address: Address) -> bool {
     find(address).is_some()
 }

@@ -46,6 +46,8 @@ pub(crate) struct NetworkFaults {
     pub(crate) percent_lost: u64,
     /// These messages take up to three seconds.
     pub(crate) percent_slow: u64,
+    /// The blobs that the program downloads from this host have other bytes.
+    pub(crate) corrupting: Option<Address>,
 }
 
 pub(crate) type Answer = Response<Collected<Bytes>>;
@@ -54,6 +56,8 @@ pub(crate) type Answer = Response<Collected<Bytes>>;
 pub(crate) struct Incoming {
     pub(crate) request: Request<Bytes>,
     pub(crate) reply: Reply<Answer>,
+    /// A paused process reads it later.
+    pub(crate) arrived: Time,
 }
 
 /// The way back to a caller. If it is dropped, the caller's connection breaks after a silence.
@@ -88,8 +92,8 @@ thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
 }
 
-pub(crate) fn change_faults(change: impl FnOnce(&mut NetworkFaults)) {
-    NETWORK.with_borrow_mut(|network| change(&mut network.faults));
+pub(crate) fn with_faults<T>(access: impl FnOnce(&mut NetworkFaults) -> T) -> T {
+    NETWORK.with_borrow_mut(|network| access(&mut network.faults))
 }
 
 /// Opens the port of a host, until the receiver is dropped.
@@ -103,10 +107,37 @@ pub(crate) fn is_listening(address: Address) -> bool {
     open_port(address).is_some()
 }
 
+pub(super) fn any_listening_node() -> Option<Address> {
+    let mut nodes: Vec<Address> =
+        NETWORK.with_borrow(|network| network.ports.keys().copied().collect());
+    nodes.retain(|address| matches!(address, Address::Node(_)) && is_listening(*address));
+    chance::pick(&nodes)
+}
+
 /// Sends a request to a host's port.
 pub(crate) async fn request(route: Route, request: Request<Bytes>) -> io::Result<Answer> {
-    let arrive = move |reply: Reply<Answer>| match open_port(route.to) {
-        Some(port) => drop(port.send(Incoming { request, reply })),
+    call_port(route, move |port, reply| {
+        let arrived = clock::now();
+        drop(port.send(Incoming {
+            request,
+            reply,
+            arrived,
+        }));
+    })
+    .await
+}
+
+/// The kernel accepts a connection also for a paused process.
+pub(super) async fn handshake(route: Route) -> io::Result<()> {
+    call_port(route, |_port, reply| reply.send(Ok(()))).await
+}
+
+async fn call_port<T: 'static>(
+    route: Route,
+    accept: impl FnOnce(mpsc::UnboundedSender<Incoming>, Reply<T>) + 'static,
+) -> io::Result<T> {
+    let arrive = move |reply: Reply<T>| match open_port(route.to) {
+        Some(port) => accept(port, reply),
         // A machine without power sends no refusal.
         None if !host::exists(route.to) && chance::one_in(4) => {}
         None => reply.send(Err(io::ErrorKind::ConnectionRefused.into())),

@@ -12,6 +12,10 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use super::clock::{self, RUNNING};
+use crate::counts::count;
+
+/// The target of the log lines that mark the program's recovery branches.
+const RECOVERY: &str = "recovery";
 
 /// The length of the list that explains a violation.
 const EVENTS_SHOWN: usize = 30;
@@ -147,13 +151,12 @@ struct Logs;
 
 impl Subscriber for Logs {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event()
-            && *metadata.level() <= Level::INFO
-            && metadata.target().starts_with("roadstead")
+        let is_log = *metadata.level() <= Level::INFO && metadata.target().starts_with("roadstead");
+        metadata.is_event() && (is_log || metadata.target() == RECOVERY)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::INFO)
+        Some(LevelFilter::DEBUG)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -161,6 +164,11 @@ impl Subscriber for Logs {
         let Some(running) = RUNNING.get() else {
             return;
         };
+        if event.metadata().target() == RECOVERY {
+            event
+                .record(&mut |_: &Field, text: &dyn Debug| count(&format!("{RECOVERY}: {text:?}")));
+        }
+
         let mut line = format!("    {} {}", running.host, event.metadata().level());
         event.record(&mut |field: &Field, value: &dyn Debug| {
             let _into_memory = match field.name() {

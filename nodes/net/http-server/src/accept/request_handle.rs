@@ -74,6 +74,11 @@ struct Progress {
 pub struct WaitingRequest<'a>(&'a SharedConnection);
 
 impl RequestHandle {
+    /// For a request that a simulation carries, without a connection.
+    pub fn simulated(arrival: Arrival) -> Self {
+        Self::on(&Arc::default(), arrival)
+    }
+
     pub(super) fn on(connection: &Arc<SharedConnection>, arrival: Arrival) -> Self {
         Self(Arc::new(RequestState {
             connection: Arc::clone(connection),

@@ -131,7 +131,7 @@ impl NodeIdentity {
 }
 
 /// The response, if the request is a challenge. A server that is no node refuses it, so a gateway forwards none.
-pub(crate) fn answer_challenge<B>(
+pub fn answer_challenge<B>(
     node: Option<&NodeIdentity>,
     request: &Request<B>,
 ) -> Option<Response<Body>> {

@@ -53,6 +53,7 @@ impl Fixture {
             keys,
             limits,
             vec![Arc::clone(&tally), Arc::clone(&aside)],
+            crate::outbox::QueueWriter::start_thread,
         );
         Self {
             outbox: opened.unwrap().0,

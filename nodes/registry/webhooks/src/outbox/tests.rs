@@ -66,7 +66,7 @@ fn bytes(text: &'static str) -> Bytes {
 struct Fixture {
     disk: Flaky,
     outbox: Outbox,
-    thread: Thread,
+    thread: RunningWriter,
     tally: Arc<EndpointCounters>,
 }
 
@@ -78,12 +78,12 @@ fn fixture() -> Fixture {
     };
     let tally = Arc::new(EndpointCounters::new("a".to_owned()));
     let again = disk.clone();
-    let opened = Outbox::over(
+    let (outbox, writer) = Outbox::over(
         open(&disk).unwrap(),
         Box::new(move || open(&again)),
         vec![Arc::clone(&tally)],
     );
-    let (outbox, thread) = opened.unwrap();
+    let thread = writer.start_thread().unwrap();
     Fixture {
         disk,
         outbox,
@@ -131,9 +131,7 @@ async fn closing_stores_accepted_events_and_refuses_others() {
     } = fixture();
     outbox.try_add(vec![0], bytes("1")).unwrap();
     outbox.close().await;
-    tokio::task::spawn_blocking(move || thread.join().unwrap())
-        .await
-        .unwrap();
+    assert!(!thread.has_panicked().await);
     assert_eq!(outbox.add(vec![0], bytes("2")).await, Err(NotStored));
     assert_eq!(outbox.try_add(vec![0], bytes("2")), Err(NotStored));
     assert!(outbox.next(0, Position::default()).await.is_none());

@@ -25,7 +25,25 @@ type Durable = oneshot::Sender<Result<(), NotStored>>;
 /// A deliverer that waits for the events from a position on.
 type WaitingDeliverer = (Position, oneshot::Sender<Vec<QueuedEvent>>);
 
-pub(super) struct QueueWriter {
+pub(crate) enum RunningWriter {
+    Thread(std::thread::JoinHandle<()>),
+    Task(tokio::task::JoinHandle<()>),
+}
+
+impl RunningWriter {
+    /// Waits for the end of the writer, and returns whether it has panicked.
+    pub(crate) async fn has_panicked(self) -> bool {
+        match self {
+            Self::Thread(thread) => {
+                let ended = tokio::task::spawn_blocking(move || thread.join()).await;
+                !matches!(ended, Ok(Ok(())))
+            }
+            Self::Task(task) => task.await.is_err(),
+        }
+    }
+}
+
+pub(crate) struct QueueWriter {
     /// `None` after an error: the next turn reopens it.
     store: Option<QueueStore>,
     again: Reopen,
@@ -66,16 +84,38 @@ impl QueueWriter {
         writer
     }
 
-    pub(super) fn run(mut self) {
-        while let Some(first) = self.queue.blocking_recv() {
-            let mut batch = vec![first];
-            while batch.len() < BATCH
-                && let Ok(next) = self.queue.try_recv()
-            {
-                batch.push(next);
+    pub(crate) fn start_thread(mut self) -> std::io::Result<RunningWriter> {
+        let thread = std::thread::Builder::new().name("events".to_owned());
+        let running = thread.spawn(move || {
+            while let Some(first) = self.queue.blocking_recv() {
+                self.turn_with_waiting(first);
             }
-            self.turn(batch);
+            self.finish();
+        });
+        running.map(RunningWriter::Thread)
+    }
+
+    /// The task blocks its runtime while it writes.
+    pub(crate) fn start_task(mut self) -> RunningWriter {
+        RunningWriter::Task(tokio::spawn(async move {
+            while let Some(first) = self.queue.recv().await {
+                self.turn_with_waiting(first);
+            }
+            self.finish();
+        }))
+    }
+
+    fn turn_with_waiting(&mut self, first: Message) {
+        let mut batch = vec![first];
+        while batch.len() < BATCH
+            && let Ok(next) = self.queue.try_recv()
+        {
+            batch.push(next);
         }
+        self.turn(batch);
+    }
+
+    fn finish(mut self) {
         if self.unsynced {
             self.commit(&[], Vec::new(), true);
         }
