@@ -4,9 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{
-    Content, Family, Image, Options, Registry, Run, scratch, wait_for, wait_until,
-};
+use roadstead_tests::{Content, Family, Image, Options, Registry, Run, wait_for, wait_until};
 use serde_json::Value;
 
 use super::DEADLINE;
@@ -18,46 +16,6 @@ use crate::web::Visitor;
 const RULES: &str = "gc: {window: 1s}\nretention: {interval: 0, undo: 1s, rules: \
     [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}, \
     {repositories: ['team/**'], tags: [old], keep: {pushedwithin: 1ms}}]}\n";
-
-/// Checks a copy of a stopped registry's storage.
-pub(super) fn check(root: &Path, settings: &str) {
-    let home = scratch();
-    let (copy, config) = (home.path().join("copy"), home.path().join("config.yml"));
-    Run::new("cp").arg("-a").arg(root).arg(&copy).ok();
-    settle_pulls(&copy);
-    let storage = format!(
-        "storage: {{filesystem: {{rootdirectory: '{}'}}}}",
-        copy.display()
-    );
-
-    // No undo may end between two commands.
-    for undo in ["undo: 0s", "undo: 7d"] {
-        let rules = RULES.replace("undo: 1s", undo);
-        fs::write(
-            &config,
-            format!("version: 0.1\n{storage}\n{rules}{settings}"),
-        )
-        .expect("a file");
-        assert_agreement(&config);
-    }
-}
-
-/// Each use ends or lasts for years, so that none ends between two commands.
-fn settle_pulls(root: &Path) {
-    for entry in fs::read_dir(root.join("roadstead/retention/pulls"))
-        .into_iter()
-        .flatten()
-    {
-        let file = entry.expect("an entry").path();
-        let mut bytes = fs::read(&file).expect("pull times");
-        let entries = &mut bytes["roadstead pull times 1\n".len() + 16..];
-        for entry in entries.chunks_mut(32) {
-            let pinned_until: u64 = if entry[0] < 48 { 1 << 42 } else { 0 };
-            entry[16..24].copy_from_slice(&pinned_until.to_be_bytes());
-        }
-        fs::write(&file, bytes).expect("pull times");
-    }
-}
 
 fn json(program: Run, arguments: &str, config: &Path) -> Vec<Value> {
     let program = program
@@ -73,7 +31,7 @@ fn list(value: &Value) -> &[Value] {
 }
 
 /// Returns the states of the untagged images.
-fn assert_agreement(config: &Path) -> Vec<Value> {
+pub(super) fn assert_agreement(config: &Path) -> Vec<Value> {
     let read = |arguments| json(command(), arguments, config).remove(0);
     let states = |report: &Value| {
         let images = list(&report["images"]).iter();
@@ -116,7 +74,7 @@ fn a_released_image_is_reported_as_the_collector_treats_it_after_a_copy_and_besi
         json(command(), "usage --untagged", &config)[0]["images"][0]["state"] == "released"
     });
     registry.stop();
-    copy_without_times(registry.root(), true, &mut Rng::new(1));
+    copy_without_times(registry.root(), &mut Rng::new(1));
     registry.restart();
     registry.stop();
     assert_eq!(assert_agreement(&config), ["released"]);

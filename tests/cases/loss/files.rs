@@ -4,18 +4,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use roadstead_tests::{Content, Document};
-
-use super::model::ImageName;
 use crate::failures::rng::Rng;
 
 /// Replaces the storage by a copy that was written in a random order, as by `rsync -r` or between buckets.
-pub(super) fn copy_without_times(root: &Path, with_records: bool, rng: &mut Rng) {
+pub(super) fn copy_without_times(root: &Path, rng: &mut Rng) {
     let old = root.with_extension("old");
     fs::rename(root, &old).expect("the storage is moved");
-    if !with_records {
-        fs::remove_dir_all(old.join("roadstead")).expect("the records are removed");
-    }
     let (mut directories, mut files) = (vec![PathBuf::new()], Vec::new());
     while let Some(directory) = directories.pop() {
         fs::create_dir(root.join(&directory)).expect("a directory");
@@ -39,35 +33,19 @@ pub(super) fn copy_without_times(root: &Path, with_records: bool, rng: &mut Rng)
 /// A hexadecimal digit or another byte of a file has changed, and its time has not.
 #[derive(Debug)]
 pub(super) struct FlippedByte {
-    pub(super) file: PathBuf,
+    file: PathBuf,
     at: u64,
     was: u8,
 }
 
 impl FlippedByte {
-    /// In one of the files that a pull of this image reads.
-    pub(super) fn of(root: &Path, name: &ImageName, image: &Content, rng: &mut Rng) -> Self {
-        let layout = root.join("docker/registry/v2");
-        let repository = layout.join("repositories").join(name.0);
-        let mut any = |all: &[Document]| all[rng.size(0, all.len())].digest.hex().to_owned();
-        let (manifest, blob) = (any(image.manifests()), any(image.blobs()));
-        let data =
-            |hex: &str| layout.join(format!("blobs/sha256/{}/{hex}/data", hex.split_at(2).0));
-        let file = match rng.below(7) {
-            0 | 1 => data(&manifest),
-            2 | 3 => data(&blob),
-            4 => repository.join(format!("_manifests/tags/{}/current/link", name.1)),
-            5 => repository.join(format!("_manifests/revisions/sha256/{manifest}/link")),
-            _ => repository.join(format!("_layers/sha256/{blob}/link")),
-        };
+    pub(super) fn of(file: PathBuf) -> Self {
         let bytes = fs::read(&file).expect("a file of the image");
+
         // Most harmful within a digest: the file stays well-formed.
-        let digests = bytes.windows(7).enumerate();
-        let digests: Vec<_> = digests.filter(|(_, text)| text == b"sha256:").collect();
-        let at = match digests.len() {
-            0 => rng.size(0, bytes.len()),
-            count => digests[rng.size(0, count)].0 + rng.size(7, 7 + 64),
-        };
+        let last_digest = bytes.windows(7).rposition(|text| text == b"sha256:");
+        let at = last_digest.map_or(0, |prefix| prefix + 7);
+
         let (at, was) = (at as u64, bytes[at]);
         overwrite(&file, at, if was == b'0' { b'1' } else { b'0' });
         Self { file, at, was }

@@ -4,12 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Client, Content, Family, Image, Options, Registry};
+use roadstead_tests::{Client, Content, Family, Image, Options, Output, Registry};
 
 use crate::cluster::nodes::Cluster;
 use crate::retention::runs::has_any;
-
-const PROBLEM: &str = "missing from the storage without a deletion, in team/app";
 
 /// A directory of repositories on a disk of its own.
 struct Disk {
@@ -70,18 +68,17 @@ fn collect(config: &Path) {
     run(config, &["garbage-collect", "--now", "-m"]);
 }
 
-fn status(config: &Path) -> String {
-    command()
-        .args(["status", "--config"])
-        .arg(config)
-        .output()
-        .printed()
+fn status(config: &Path) -> Output {
+    command().args(["status", "--config"]).arg(config).output()
 }
 
 #[track_caller]
 fn assert_problem(config: &Path, is_expected: bool) {
     let status = status(config);
-    assert_eq!(status.contains(PROBLEM), is_expected, "{status}");
+    let printed = status.printed();
+
+    assert_eq!(printed.contains("team/app"), is_expected, "{printed}");
+    assert!(!(is_expected && status.status.success()), "{printed}");
 }
 
 /// The files of notes that name a missing tag.
@@ -224,7 +221,7 @@ fn an_image_that_the_cncf_registry_has_deleted_is_no_problem() {
     reference.stop();
 
     registry.restart();
-    let status = status(&registry.config());
+    let status = status(&registry.config()).printed();
     assert!(status.contains("All is well"), "{status}");
 }
 
