@@ -15,11 +15,9 @@ mod read_only;
 mod requested;
 mod scope;
 mod slow_pushes;
-mod soak;
 mod writers;
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_tests::registry::command;
@@ -202,7 +200,7 @@ fn collects(registry: &Registry, window: Duration, runs: usize, store: BlobStore
     wait_until("the registry has collected several times", soaked(), || {
         overs(&registry.log()) >= runs || !writers.shared.has_no_violation()
     });
-    let pushed = writers.shared.counts().pushed.load(Ordering::Relaxed);
+    let pushed = writers.shared.pushed();
     let kept = writers.stop();
     assert!(pushed > 0 && !kept.is_empty());
     check_and_empty(&[registry.client()], &kept, store, || {});

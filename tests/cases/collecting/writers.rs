@@ -37,29 +37,8 @@ pub(super) struct Shared {
     window: Duration,
     wrongs: Mutex<Vec<String>>,
     kept: Mutex<Vec<(String, String, Content)>>,
-    counts: Counts,
-}
-
-/// Counters of the clients' work.
-#[derive(Debug, Default)]
-pub(super) struct Counts {
-    /// Requests with a response.
-    pub(super) operations: AtomicUsize,
-    /// Requests that failed or got a retryable error, and were repeated.
-    pub(super) again: AtomicUsize,
     /// Acknowledged images and indexes.
-    pub(super) pushed: AtomicUsize,
-    pub(super) mounted: AtomicUsize,
-    /// Blobs that were confirmed to exist but not served.
-    pub(super) found: AtomicUsize,
-    pub(super) retagged: AtomicUsize,
-    pub(super) deleted: AtomicUsize,
-    /// Pushes refused because a blob was collected after its confirmation had expired.
-    pub(super) late: AtomicUsize,
-}
-
-fn count(of: &AtomicUsize) {
-    of.fetch_add(1, Ordering::Relaxed);
+    pushed: AtomicUsize,
 }
 
 pub(super) struct Writers {
@@ -82,7 +61,7 @@ impl Writers {
             window,
             wrongs: Mutex::default(),
             kept: Mutex::default(),
-            counts: Counts::default(),
+            pushed: AtomicUsize::new(0),
         });
         shared.serve_at(nodes);
         let threads = (0..writers).map(|number| {
@@ -128,12 +107,8 @@ impl Shared {
         *self.paused.write().unwrap_or_else(PoisonError::into_inner) = node;
     }
 
-    pub(super) fn counts(&self) -> &Counts {
-        &self.counts
-    }
-
-    pub(super) fn operations(&self) -> usize {
-        self.counts.operations.load(Ordering::Relaxed)
+    pub(super) fn pushed(&self) -> usize {
+        self.pushed.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_no_violation(&self) -> bool {
@@ -171,12 +146,8 @@ impl Shared {
                 call = call.body(content.bytes.as_slice());
             }
             match call.try_send() {
-                Some(answer) if answer.status < 500 => {
-                    count(&self.counts.operations);
-                    return (answer, asked);
-                }
+                Some(answer) if answer.status < 500 => return (answer, asked),
                 broken => {
-                    count(&self.counts.again);
                     let output = broken.map(|answer| answer.text());
                     assert!(asked < deadline, "{method} {path}: {output:?} at last");
                     std::thread::park_timeout(AGAIN_AFTER);
@@ -205,7 +176,7 @@ impl Writer {
             if !self.push(&tag, &content) {
                 continue;
             }
-            count(&self.shared.counts.pushed);
+            self.shared.pushed.fetch_add(1, Ordering::Relaxed);
             self.pull(&tag, &content);
             if self.rng.below(4) == 0 {
                 tag = self.retag(&tag, &content);
@@ -266,9 +237,6 @@ impl Writer {
             }
             // Content whose confirmation has expired may be gone.
             let is_late = promised.is_some_and(|first| first.elapsed() > self.shared.window);
-            if is_late {
-                count(&self.shared.counts.late);
-            }
             if !is_late || answer.status != 404 && answer.status != 400 {
                 let output = answer.text();
                 self.shared
@@ -286,7 +254,6 @@ impl Writer {
             let path = format!("/v2/{name}/blobs/{digest}");
             let (answer, asked) = self.shared.ask("HEAD", &path, None);
             if answer.status == 200 {
-                count(&self.shared.counts.found);
                 return asked;
             }
         }
@@ -294,7 +261,6 @@ impl Writer {
         let path = format!("/v2/{name}/blobs/uploads/?mount={digest}&from=gc/{from}");
         let (answer, asked) = self.shared.ask("POST", &path, None);
         if answer.status == 201 {
-            count(&self.shared.counts.mounted);
             return asked;
         }
         // In one request, so that it can be repeated at another node.
@@ -342,13 +308,11 @@ impl Writer {
                 answer.status
             ));
         }
-        count(&self.shared.counts.retagged);
         self.delete(tag);
         other
     }
 
     fn delete(&self, reference: &str) {
-        count(&self.shared.counts.deleted);
         let path = format!("/v2/{}/manifests/{reference}", self.repository());
         let (answer, _) = self.shared.ask("DELETE", &path, None);
         // The lost response was a success, so the tag is already gone.
