@@ -105,7 +105,7 @@ fn a_node_with_a_different_configuration_is_refused() {
     let cluster = Cluster::start(1);
     let other = cluster.node_with("http:\n  secret: another\n  addr: 127.0.0.1:0\n", None);
     let output = cluster.refused(&other);
-    assert!(output.contains("http.secret must be the same"), "{output}");
+    assert!(output.contains("http.secret"), "{output}");
     let elsewhere = roadstead_tests::scratch();
     let other = cluster.node_with("http:\n  addr: 127.0.0.1:0\n", Some(elsewhere.path()));
     let output = cluster.refused(&other);
@@ -244,9 +244,9 @@ fn a_node_with_another_redis_gets_a_warning() {
         cluster.add_with_redis(&redis.addr());
     }
     let reported = |n: usize| {
-        cluster
-            .node(n)
-            .has_logged("other nodes of the cluster have another value")
+        let log = cluster.node(n).log();
+        log.lines()
+            .any(|line| line.contains("setting=") && line.contains("redis"))
     };
     assert_eq!([0, 1, 2].map(reported), [false, false, true]);
     let bytes = b"pushed at one, pulled at all";

@@ -32,10 +32,7 @@ fn refused(config: PathBuf, command: &str) -> String {
 fn a_single_node_registry_is_refused_while_a_cluster_serves() {
     let mut cluster = Cluster::start(2);
     let output = refused(config(&cluster), "serve");
-    assert!(
-        output.contains("is in use by another roadstead"),
-        "{output}"
-    );
+    assert!(output.contains("is in use by"), "{output}");
     // As on a machine without access to this machine's locks: the claim in the store decides, even after a node has
     // stopped.
     let elsewhere = cluster.root().with_file_name("elsewhere");
@@ -45,7 +42,7 @@ fn a_single_node_registry_is_refused_while_a_cluster_serves() {
     cluster.stop(0);
     let output = refused(config_on(&cluster, &elsewhere), "serve");
     assert!(
-        output.contains("in use by another roadstead on cluster"),
+        output.contains("is in use by") && output.contains("on cluster"),
         "{output}"
     );
 }

@@ -163,7 +163,7 @@ fn a_registry_on_a_bucket_can_become_a_cluster_and_go_back() {
     let open = path_of(node.patch(&open, before).expect_status(202).location());
     let refused = seaweed_is_served(&cluster, &storage);
     assert!(
-        refused.contains("in use by another roadstead on cluster"),
+        refused.contains("is in use by") && refused.contains("on cluster"),
         "{refused}"
     );
 

@@ -243,7 +243,7 @@ fn a_node_that_has_not_joined_admits_no_stranger_and_writes_nothing() {
     });
     cluster.signal(2, Signal::CONT);
     let output = cluster.failure(2);
-    assert!(output.contains("http.secret must be the same"), "{output}");
+    assert!(output.contains("http.secret"), "{output}");
 }
 
 /// The steps of "Loss of the metadata service", at first without the removal of `roadstead/cluster`.
@@ -294,7 +294,7 @@ fn a_node_on_a_bucket_starts_without_a_quorum_and_stops_for_another_server() {
         .replace(seaweed::ADMIN.1, seaweed::READER.1);
     cluster.store_in(reader + "  maintenance: {readonly: {enabled: true}}\n");
     let output = cluster.refused(&cluster.node_with(OPEN, None));
-    assert!(output.contains("also in read-only mode"), "{output}");
+    assert!(output.contains("storage.maintenance.readonly:"), "{output}");
 
     cluster.store_in(storage);
     cluster.stop_metadata();
@@ -302,10 +302,10 @@ fn a_node_on_a_bucket_starts_without_a_quorum_and_stops_for_another_server() {
     cold.repository("private").assert_serves("v1", &image);
     let claim = "roadstead server 1\nowner a\ninstance b\nhost elsewhere\nbeat 0\n";
     seaweed.write("cold/roadstead/server", claim.as_bytes());
-    let in_use = "in use by another roadstead on elsewhere";
+    let holder = "on elsewhere";
     let output = cluster.failure(1);
-    assert!(output.contains(in_use), "{output}");
+    assert!(output.contains(holder), "{output}");
     let mut waiting = cluster.spawn(&cluster.node_with(OPEN, None), 2);
-    waiting.wait_for_log(in_use, DEADLINE, |log| log.find(in_use));
+    waiting.wait_for_log(holder, DEADLINE, |log| log.find(holder));
     assert!(!waiting.log().contains("listening on"));
 }

@@ -56,7 +56,7 @@ fn nodes_ignore_a_member_that_started_a_new_group() {
 
     let config = cluster.node_with("http:\n  addr: 127.0.0.1:0\n", None);
     let output = cluster.refused(&config);
-    assert!(output.contains("in use by another roadstead"), "{output}");
+    assert!(output.contains("is in use by"), "{output}");
     cluster.kill(0);
     let output = cluster.refused(&config);
     assert!(output.contains("remove roadstead/cluster"), "{output}");

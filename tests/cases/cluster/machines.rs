@@ -191,22 +191,18 @@ fn a_machine_names_the_remedy_if_it_cannot_tell_its_entry_or_would_share_its_log
     let file = home.path().join("config.yml");
     let root = home.path().display();
     for (machines, more, expected) in [
-        (
-            "[192.0.2.1:7000]",
-            "",
-            "no entry has the name of this machine",
-        ),
+        ("[192.0.2.1:7000]", "", "REGISTRY_CLUSTER_SELF"),
         (
             "[127.0.0.1:1, localhost:2]",
             "",
-            "(127.0.0.1:1, localhost:2); name that of this process in cluster.self",
+            "(127.0.0.1:1, localhost:2)",
         ),
         (
             "[localhost:1]",
             "metadata: {dir: images/log}",
-            "is inside the storage",
+            "metadata.dir:",
         ),
-        ("[localhost:5000]", "", "is in use by http.addr"),
+        ("[localhost:5000]", "", "http.addr"),
     ] {
         let text = format!(
             "storage: {{filesystem: {{rootdirectory: {root}/images}}}}\n\

@@ -207,7 +207,10 @@ fn an_outdated_member_is_kept_out_until_it_is_upgraded() {
     group.kill(3);
     let outdated = outdated_member(3, &group.peers[&3]);
     wait_until("the others name the way", DEADLINE, || {
-        let named = |log: String| log.contains("member 3 runs a release before 1.2.0");
+        let named = |log: String| {
+            log.lines()
+                .any(|line| line.contains("member 3") && line.contains(WAY))
+        };
         group.running.values().all(|member| named(member.log()))
     });
     group.kill(2);

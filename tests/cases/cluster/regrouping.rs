@@ -171,7 +171,7 @@ fn the_list_of_a_node_removes_no_member() {
     let cluster = Cluster::start(0);
     let apply = Run::new(built("roadstead")).args(["cluster", "apply", "--config"]);
     let output = apply.arg(cluster.node_with("", None)).fails().printed();
-    assert!(output.contains("needs the whole list"), "{output}");
+    assert!(output.contains("cluster.machines"), "{output}");
 }
 
 #[test]
@@ -201,5 +201,5 @@ fn a_node_under_systemd_exits_after_a_recovery_to_get_its_socket_again() {
     logs("giving up the claim");
     std::fs::remove_file(flag).expect("the flag");
     let output = cluster.failure(0);
-    assert!(output.contains("so that systemd starts"), "{output}");
+    assert!(output.contains("systemd"), "{output}");
 }

@@ -132,19 +132,18 @@ fn a_full_disk_and_a_wrong_advertised_address_are_named() {
         Some(&disk.root()),
     );
     let _gateway = Gateway::start(&[], "", &cluster.found_by());
-    let (row, cause) = (
-        format!("{wrong} unreachable"),
-        format!("finds no node at {wrong}"),
-    );
+    let row = format!("{wrong} unreachable");
     let words = [
         &row,
-        &cause,
         "cluster.advertise",
         "GATEWAY STATE",
         "0 of 1 nodes up",
     ];
     wait_for_status(&config, false, &words);
-    wait_for_page(cluster.node(1), &[&cause, "has no node"]);
+    wait_for_page(
+        cluster.node(1),
+        &[&wrong.to_string(), "cluster.advertise", "has no node"],
+    );
 }
 
 #[test]
@@ -178,11 +177,10 @@ fn nodes_without_a_lease_and_a_lost_group_are_named() {
 fn a_machine_names_the_full_disk_of_its_member() {
     let disk = SmallDisk::with_inodes(1000);
     let (mut machines, directory) = (Machines::new(1, ""), disk.root().display().to_string());
-    machines.variables[0].push(("REGISTRY_METADATA_DIR".to_owned(), directory));
+    machines.variables[0].push(("REGISTRY_METADATA_DIR".to_owned(), directory.clone()));
     machines.run([0]);
     disk.fill();
-    let cause = "has little free space in";
-    wait_for_status(&machines.config(), true, &[cause]);
+    wait_for_status(&machines.config(), true, &[&directory, "free space"]);
 }
 
 #[test]

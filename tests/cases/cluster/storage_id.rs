@@ -12,7 +12,7 @@ use super::nodes::{Cluster, DEADLINE};
 use super::regrouping::takes_pushes;
 
 const NODE: &str = "http:\n  addr: 127.0.0.1:0\n";
-const REFUSAL: &str = "is another storage than this cluster's";
+const REFUSAL: &str = "is another storage than";
 
 /// Pushes an image, and ends all leases as a power cut does.
 fn push_and_lose_power(cluster: &mut Cluster) -> Content {

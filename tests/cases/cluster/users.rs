@@ -23,14 +23,14 @@ fn nodes_with_different_users_are_named_in_the_log() {
         let log = cluster.node(1).log();
         let line = log
             .lines()
-            .find(|line| line.contains("htpasswd files of two nodes differ"));
+            .find(|line| line.contains("htpasswd") && line.contains(&port(0)));
         line.map(str::to_owned)
     };
     wait_until("the second node logs the difference", DEADLINE, || {
         reported().is_some()
     });
     let line = reported().expect("a line");
-    assert!(line.contains(&port(0)) && line.contains(&port(1)), "{line}");
+    assert!(line.contains(&port(1)), "{line}");
     assert!(!line.contains("bob") && !line.contains("$2y$"), "{line}");
     std::fs::copy(&files[0], &files[1]).expect("the same file");
     wait_until("the difference is gone", DEADLINE, || {

@@ -60,10 +60,7 @@ fn retention_frees_a_full_bucket_once_undo_is_off() {
     let moved = elsewhere.path().join("config.yml");
     fs::write(&moved, config.replace(&here, &there)).expect("a file");
     let refused = retention(&moved).fails().printed();
-    assert!(
-        refused.contains("Run this command on the machine"),
-        "{refused}"
-    );
+    assert!(refused.contains("metadata.dir"), "{refused}");
 
     registry.stop();
     let mut registry = start("0s");

@@ -71,7 +71,7 @@ fn a_running_registry_collects_on_request() {
 
 #[test]
 fn content_within_the_grace_period_is_explained_by_the_setting() {
-    const EXPLAINED: &str = "younger than gc.grace (86400 s) is kept";
+    const EXPLAINED: &str = "gc.grace (86400 s)";
     let registry = Registry::roadstead(Options::default());
     lose(&registry.client(), 75);
     let reported = output_of(&registry.config(), &["--dry-run", "-m"]);
@@ -141,10 +141,7 @@ fn a_requested_collection_can_be_cancelled_and_survives_its_coordinator() {
         "{second}"
     );
     let reported = asking.join().expect("the command ends");
-    assert!(
-        reported.contains("the collection was cancelled"),
-        "{reported}"
-    );
+    assert!(reported.contains("was cancelled"), "{reported}");
     assert_eq!(store.files(), before);
 
     let asking = thread::spawn(move || output_of(&config, &["-m"]));

@@ -87,7 +87,10 @@ fn assert_nodes_agree(cluster: &Cluster) {
 /// Both passes. Each argument has the lines below `http`.
 fn change(cluster: &mut Cluster, auth: &str, [both, new]: [&str; 2]) {
     let keys = |secrets: &str| format!("http:\n  addr: 127.0.0.1:0\n{secrets}{auth}");
-    let status = |cluster: &Cluster| cluster.command(&["status"]).ok().text();
+    let progress = |cluster: &Cluster| {
+        let mut status = cluster.command(&["status", "--json"]).ok().json();
+        status["changes"]["http_secret"].take()
+    };
     let refused = cluster.refused(&cluster.node_with(&keys(new), None));
     assert_contains(&refused, &["http.secret must be", "as http.previoussecret"]);
     let before = Signed::by(&cluster.node(0).client());
@@ -95,7 +98,7 @@ fn change(cluster: &mut Cluster, auth: &str, [both, new]: [&str; 2]) {
     replace(cluster, 0, &keys(both));
     assert_nodes_agree(cluster);
     let last = format!(":{}", cluster.node(1).addr().port());
-    assert_contains(&status(cluster), &["still sign with the previous", &last]);
+    assert_contains(&progress(cluster)["without_new"].to_string(), &[&last]);
     replace(cluster, 1, &keys(both));
     assert_nodes_agree(cluster);
     wait_until("the first node signs with the new secret", DEADLINE, || {
@@ -104,10 +107,9 @@ fn change(cluster: &mut Cluster, auth: &str, [both, new]: [&str; 2]) {
     for n in 0..2 {
         assert_eq!(before.works_at(&cluster.node(n).client()), [true; 3]);
     }
-    assert_contains(
-        &status(cluster),
-        &["Wait before", "open uploads (1) and bearer"],
-    );
+    let waiting = progress(cluster);
+    assert_eq!(waiting["earlier_uploads"], 1, "{waiting}");
+    assert_eq!(waiting["safe_to_remove_previous"], false, "{waiting}");
     let between = Signed::by(&cluster.node(0).client());
 
     replace(cluster, 0, &keys(new));
