@@ -61,7 +61,7 @@ const ALLOWED: &str = "
     model:
     models: machine oci replication
     seeded:
-    simulation: admin config content http-client http-server metadata-client metadata-server model objects oci repository retention seeded server storage-driver
+    simulation: admin config content dialler gateway http-client http-server metadata-client metadata-server model objects oci replication repository retention seeded server storage-driver
     tests: config metadata-client mock-http oci powercut
 ";
 
