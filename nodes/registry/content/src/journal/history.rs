@@ -59,19 +59,11 @@ fn has_same_reference(one: &JournalEntry, other: &JournalEntry) -> bool {
 fn follow_digests(entries: &mut [JournalEntry]) {
     let first_recent = entries.len().saturating_sub(STATES_OF_TAG);
     for gap in first_recent..entries.len() {
-        if follows_previous(entries, gap) {
+        if !is_gap(entries, gap) {
             continue;
         }
 
-        // Pushes at the same time may have seen the same digest, so an overlap is no gap.
         let gap_time = entries[gap].began;
-        if entries[..gap]
-            .last()
-            .is_some_and(|previous| previous.at > gap_time)
-        {
-            continue;
-        }
-
         let begins_run = |at: &usize| {
             entries[*at].old.as_ref() == image_before(entries, gap)
                 && !follows_previous(entries, *at)
@@ -93,6 +85,20 @@ fn follow_digests(entries: &mut [JournalEntry]) {
         let run_length = last + 1 - first;
         entries[gap..=last].rotate_right(run_length);
     }
+}
+
+/// Whether changes are missing before this position. Times do not tell the order of changes that overlap: these may have seen
+/// the same digest or each other's, and the tag may keep the image of any of them.
+fn is_gap(entries: &[JournalEntry], at: usize) -> bool {
+    let (before, entry, after) = (&entries[..at], &entries[at], &entries[at + 1..]);
+    let overlaps = before
+        .last()
+        .is_some_and(|previous| previous.at > entry.began)
+        || after.iter().any(|later| later.began < entry.at);
+
+    !follows_previous(entries, at)
+        && !overlaps
+        && !latest(before).any(|previous| previous.new == entry.old)
 }
 
 /// The image that the entry before this position has given the tag.

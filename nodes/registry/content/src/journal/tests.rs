@@ -72,6 +72,30 @@ fn changes_at_a_wrong_clock_take_the_place_that_their_digests_prove() {
 }
 
 #[test]
+fn the_unknown_order_of_concurrent_changes_moves_no_later_change() {
+    // A push follows a deletion that ends after it. Of two pushes, the one that ends first stays.
+    let push_and_deletion = [
+        (0, 1, 10),
+        (0, 1, 30),
+        (1, 0, 32),
+        (1, 2, DAY),
+        (2, 0, 2 * DAY),
+    ];
+    let two_pushes = [
+        (0, 1, 10),
+        (0, 2, 12),
+        (1, 3, 30),
+        (2, 1, DAY),
+        (1, 3, 2 * DAY),
+    ];
+
+    for moves in [push_and_deletion, two_pushes] {
+        let times: Vec<_> = history(&moves).entries.iter().map(|it| it.at.0).collect();
+        assert_eq!(times, moves.map(|(_, _, at)| at), "{moves:?}");
+    }
+}
+
+#[test]
 fn an_entry_dates_its_own_file_and_a_copy_but_no_later_push() {
     let (mut history, tag) = (history(&[(0, 1, DAY)]), "v1".parse().unwrap());
     (history.copy.from, history.copy.to) = (Timestamp(3 * DAY), Timestamp(4 * DAY));
