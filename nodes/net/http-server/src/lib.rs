@@ -32,7 +32,9 @@ pub use client_origin::{
     ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, is_trusted_peer, names_its_host,
 };
 pub use readiness::{GATEWAY_AGENT, Readiness};
-pub use receipt::node_proof::{NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity, answer_challenge};
+pub use receipt::node_proof::{
+    NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity, answer_challenge,
+};
 pub use receipt::{
     ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,
     ReceiptRequest,

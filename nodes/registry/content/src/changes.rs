@@ -115,6 +115,9 @@ pub struct TagUpdate<'a> {
     pub undo: &'a [ImageNote],
     /// The removal to announce to other nodes: of the manifest that loses tags, or [`any_tags`](crate::Tags::any_tags).
     pub announced: Option<Digest>,
+    /// The lease under which the caller has read the tags, if it has. No tag is removed under a later lease: a gateway may
+    /// have repeated the request meanwhile, and its client may have pushed again.
+    pub epoch: Option<u64>,
 }
 
 impl<'a> TagUpdate<'a> {
@@ -125,6 +128,7 @@ impl<'a> TagUpdate<'a> {
             pushed: None,
             undo: &[],
             announced: None,
+            epoch: None,
         }
     }
 }

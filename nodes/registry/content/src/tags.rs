@@ -109,6 +109,7 @@ impl Tags {
         expected: Option<&Digest>,
         origin: &Origin,
     ) -> Result<bool, RegistryError> {
+        let epoch = self.backend.lease.epoch();
         let Some((seen, old)) = self.read_version(name, tag).await? else {
             // An earlier attempt may have ended before it reported the removal.
             self.backend
@@ -129,6 +130,7 @@ impl Tags {
         Box::pin(self.keep_undoable(name, Vec::from_iter(lost))).await?;
         let mut update = TagUpdate::new(name, origin);
         update.announced = old;
+        update.epoch = epoch;
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
                 let fence = self.fence(name, std::slice::from_ref(tag)).await?;

@@ -13,7 +13,7 @@ pub use bulk::{
     BulkReads, ScanContent, ScannedEntry, ScannedFile, TreeFile, TreePage, TreePosition,
 };
 pub use fenced::{
-    Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, RemovalOutcome,
+    Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, IsHeld, RemovalOutcome,
     StillAllowed,
 };
 pub use files::{

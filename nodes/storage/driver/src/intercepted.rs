@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::driver::{
     BulkReads, DirectoryEntry, Driver, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
-    FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, StagedUpload, Stat, StillAllowed, TreePage, TreePosition, UploadStore,
-    UploadWriter, UrlMethod,
+    FileVersion, IsHeld, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome,
+    ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, TreePage, TreePosition,
+    UploadStore, UploadWriter, UrlMethod,
 };
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
 use crate::listed_tree::ListedDirectory;
@@ -254,7 +254,16 @@ impl<I: Interceptor, D: AsDriver> FencedWrites for Intercepted<I, D> {
         path: &StorePath,
         expected: Expected<'_>,
     ) -> Result<bool, StoreError> {
-        let removed = self.driver().remove_if(path, expected);
+        self.remove_if_held(path, expected, &|| true).await
+    }
+
+    async fn remove_if_held(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+        is_held: IsHeld<'_>,
+    ) -> Result<bool, StoreError> {
+        let removed = self.driver().remove_if_held(path, expected, is_held);
         self.run(self.one(Op::RemoveIf, path), removed).await
     }
 
@@ -264,12 +273,13 @@ impl<I: Interceptor, D: AsDriver> FencedWrites for Intercepted<I, D> {
         file: &str,
         content: &[u8],
         beside: &str,
+        is_held: IsHeld<'_>,
         removed: &mut [bool],
     ) -> Result<(), StoreError> {
         let call = self.each(Op::RemoveEachIf, directories);
-        let removal = self
-            .driver()
-            .remove_each_if(directories, file, content, beside, removed);
+        let removal =
+            self.driver()
+                .remove_each_if(directories, file, content, beside, is_held, removed);
         self.run(call, removal).await
     }
 

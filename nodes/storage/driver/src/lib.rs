@@ -25,9 +25,9 @@ mod records;
 pub use disk_space::DiskSpace;
 pub use driver::{
     BulkReads, ByteStream, DirectoryEntry, Driver, Existing, Expected, FencedPut, FencedWrites,
-    FencingToken, FileContent, FileStore, FileVersion, OpenFile, PublishAttempt, PublishOutcome,
-    Put, RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed,
-    TreeFile, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod,
+    FencingToken, FileContent, FileStore, FileVersion, IsHeld, OpenFile, PublishAttempt,
+    PublishOutcome, Put, RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload,
+    Stat, StillAllowed, TreeFile, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod,
 };
 pub use error::StoreError;
 pub use filesystem::{

@@ -9,9 +9,9 @@ use futures::TryFutureExt as _;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
-    FileVersion, OpenFile, Optional as _, PublishAttempt, PublishOutcome, Put, RemovalOutcome,
-    ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth,
-    StorePath, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod, budget,
+    FileVersion, IsHeld, OpenFile, Optional as _, PublishAttempt, PublishOutcome, Put,
+    RemovalOutcome, ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError,
+    StoreHealth, StorePath, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod, budget,
 };
 use roadstead_util::spawn_worker;
 
@@ -237,16 +237,21 @@ impl FencedWrites for ObjectDriver {
         created.map_err(Failure::writing)
     }
 
-    async fn remove_if(
+    async fn remove_if_held(
         &self,
         path: &StorePath,
         expected: Expected<'_>,
+        is_held: IsHeld<'_>,
     ) -> Result<bool, StoreError> {
         budget::begin_write()?;
         let key = self.keys().file(path);
         let removed = match expected {
-            Expected::Content(content) => remove::if_content(self.service(), &key, content).await,
-            Expected::Version(seen) => remove::if_version(self.service(), &key, seen).await,
+            Expected::Content(content) => {
+                remove::if_content(self.service(), &key, content, is_held).await
+            }
+            Expected::Version(seen) => {
+                remove::if_version(self.service(), &key, seen, is_held).await
+            }
         };
         removed.map_err(Failure::writing)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
-use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
+use roadstead_storage_driver::{IsHeld, RemovalOutcome, StillAllowed, StoreError, StorePath};
 use roadstead_util::scaled;
 use tokio::time::Instant;
 
@@ -129,17 +129,18 @@ pub async fn remove_version(
     store: &dyn ExpiringRemovals,
     key: &str,
     version: &str,
+    is_held: IsHeld<'_>,
 ) -> Result<(), Failure> {
     let mut hung = HungAttempts::of_removal();
 
-    let mut removed = remove_one(store, key, version, Some(version), &mut hung).await;
+    let mut removed = remove_one(store, key, version, Some(version), is_held, &mut hung).await;
 
     // Some stores know no conditions, or compare versions wrongly. Then the version is compared here.
     let may_lack_conditions = |failure: &Failure| failure.is_changed() || failure.is_unsupported();
     if removed.as_ref().is_err_and(may_lack_conditions) {
         let present = optional(store.head(key).await)?;
         removed = if present.is_some_and(|object| object.version == version) {
-            remove_one(store, key, version, None, &mut hung).await
+            remove_one(store, key, version, None, is_held, &mut hung).await
         } else {
             Err(Failure::changed(&store.describe("delete", key)))
         };
@@ -148,6 +149,7 @@ pub async fn remove_version(
     // Clients may delete even if the bucket's policy refuses each signature that expires.
     let is_refused = |failure: &Failure| !failure.is_gone() && !failure.is_transient();
     if removed.as_ref().is_err_and(is_refused) {
+        Failure::unless_held(is_held)?;
         removed = store.delete(key, Some(version)).await;
     }
 
@@ -164,6 +166,7 @@ async fn remove_one(
     key: &str,
     version: &str,
     condition: Option<&str>,
+    is_held: IsHeld<'_>,
     hung: &mut HungAttempts,
 ) -> Result<(), Failure> {
     let what = store.describe("delete", key);
@@ -171,6 +174,8 @@ async fn remove_one(
     loop {
         let validity = validity(store, scaled(LIFETIME)).await?;
         let signed = store.sign_delete(key, condition, validity).await?;
+        // After the signature, whose expiry fences a pause from here on.
+        Failure::unless_held(is_held)?;
 
         match hung.send(store, &mut attempts, &what, key, signed).await {
             Err(failure) if may_retry(&failure) && failure.cause != FailureCause::Unsigned => {

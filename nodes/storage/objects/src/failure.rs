@@ -5,7 +5,7 @@ mod classes;
 use std::io;
 use std::time::Duration;
 
-use roadstead_storage_driver::{StoreError, StorePath};
+use roadstead_storage_driver::{IsHeld, StoreError, StorePath};
 
 /// A proxy's page has no message that could be shown.
 const SIZE_LIMIT: &str = "(the store, or a proxy before it, limits the size of requests)";
@@ -45,10 +45,22 @@ pub enum FailureCause {
     OtherBlocks,
     /// The answer has no room for a code, and its status is also that of a throttled request.
     Unexplained,
+    /// The request was not sent, since the lease of its sender has ended.
+    Fenced,
     Other,
 }
 
 impl Failure {
+    pub(crate) fn unless_held(is_held: IsHeld<'_>) -> Result<(), Self> {
+        if is_held() {
+            return Ok(());
+        }
+        Err(Self {
+            cause: FailureCause::Fenced,
+            ..Self::lost("a removal", io::ErrorKind::Other, "the lease has ended")
+        })
+    }
+
     /// The store refused the request.
     pub fn refused(what: &str, status: u16, code: &str, message: &str) -> Self {
         let mut failure = Self {
@@ -127,7 +139,9 @@ impl Failure {
     /// As the error of a write.
     pub fn writing(self) -> StoreError {
         let source = || io::Error::new(self.kind, format!("{}: {}", self.what, self.details()));
-        if !self.is_write_refusal() {
+        if self.cause == FailureCause::Fenced {
+            StoreError::Fenced
+        } else if !self.is_write_refusal() {
             self.into_error()
         } else if self.names_lack_of_space() {
             StoreError::Full(source())

@@ -2,7 +2,7 @@
 //!
 //! In a store without conditional deletion, a removal of one version also removes a version that was written in between.
 
-use roadstead_storage_driver::{FileVersion, StoreError, StorePath};
+use roadstead_storage_driver::{FileVersion, IsHeld, StoreError, StorePath};
 
 use crate::failure::optional;
 use crate::list::ListPages;
@@ -49,10 +49,13 @@ pub(crate) async fn object(
     key: &str,
     version: Option<&str>,
 ) -> Result<bool, Failure> {
-    let deleted = match version {
-        Some(version) => service.delete_version(key, version).await,
+    was_there(match version {
+        Some(version) => service.delete_version(key, version, &|| true).await,
         None => service.delete(key, None).await,
-    };
+    })
+}
+
+fn was_there(deleted: Result<(), Failure>) -> Result<bool, Failure> {
     match deleted {
         Ok(()) => Ok(true),
         Err(failure) if failure.is_gone() => Ok(false),
@@ -65,11 +68,12 @@ pub(crate) async fn if_content(
     service: &dyn ObjectService,
     key: &str,
     content: &[u8],
+    is_held: IsHeld<'_>,
 ) -> Result<bool, Failure> {
     let Some(version) = read::version_with(service, key, content).await? else {
         return Ok(false);
     };
-    object(service, key, Some(&version)).await
+    was_there(service.delete_version(key, &version, is_held).await)
 }
 
 /// Removes an object if it is the version that was seen, and returns whether it did.
@@ -77,6 +81,7 @@ pub(crate) async fn if_version(
     service: &dyn ObjectService,
     key: &str,
     seen: &FileVersion,
+    is_held: IsHeld<'_>,
 ) -> Result<bool, Failure> {
     let seen = PutCondition::of(seen);
     let PutCondition::HasVersion(version) = &seen else {
@@ -86,5 +91,5 @@ pub(crate) async fn if_version(
     if needs_check && PutCondition::of(&replace::version(service, key).await?) != seen {
         return Ok(false);
     }
-    object(service, key, Some(version)).await
+    was_there(service.delete_version(key, version, is_held).await)
 }

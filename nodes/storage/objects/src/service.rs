@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use roadstead_storage_driver::{
-    FencingToken, PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
+    FencingToken, IsHeld, PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath,
+    UrlMethod,
 };
 
 use crate::failure::optional;
@@ -178,7 +179,13 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
 
     /// Deletes this version of an object. An object that is written after this has returned stays, even if an attempt has hung.
     /// The default suits a store that gives each write a new version.
-    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
+    async fn delete_version(
+        &self,
+        key: &str,
+        version: &str,
+        is_held: IsHeld<'_>,
+    ) -> Result<(), Failure> {
+        Failure::unless_held(is_held)?;
         self.delete(key, Some(version)).await
     }
 

@@ -17,7 +17,7 @@ use roadstead_objects::{
     SignatureValidity, SignedRequest, StoreConnection, expiring_removals, range_header,
 };
 use roadstead_storage_driver::{
-    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
+    IsHeld, PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
 
 use crate::assemble::BlobAssembly;
@@ -182,8 +182,13 @@ impl ObjectService for S3Service {
         }
     }
 
-    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
-        expiring_removals::remove_version(self, key, version).await
+    async fn delete_version(
+        &self,
+        key: &str,
+        version: &str,
+        is_held: IsHeld<'_>,
+    ) -> Result<(), Failure> {
+        expiring_removals::remove_version(self, key, version, is_held).await
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), Failure> {

@@ -54,6 +54,7 @@ impl Tags {
     ) -> Result<Vec<LinkChange>, RegistryError> {
         let backend = &self.backend;
         let name = update.name;
+        let epoch = update.epoch.or_else(|| backend.lease.epoch());
 
         // 1. The notes for an undo. A garbage collection reads the tags first and the notes second, so it finds an image that
         //    loses its tag in one of the two, and keeps it.
@@ -72,6 +73,7 @@ impl Tags {
             backend,
             name,
             announced,
+            epoch,
             changes: Vec::new(),
             are_new: false,
         };
@@ -205,6 +207,8 @@ pub struct TagEditor<'a> {
     backend: &'a Backend,
     name: &'a Name,
     pub(crate) announced: Option<AnnouncedRemoval>,
+    /// The lease under which tags may be removed.
+    epoch: Option<u64>,
     /// The changes of the running edit, in the order of their webhook events.
     pub(crate) changes: Vec<LinkChange>,
     /// None of the tags existed when the push began.
@@ -308,7 +312,14 @@ impl TagEditor<'_> {
     ) -> Result<bool, StoreError> {
         let store = &self.backend.store;
         let link = layout::tag_current(self.name, tag);
-        store.remove_if(&link, Expected::Version(seen)).await
+        store
+            .remove_if_held(&link, Expected::Version(seen), &|| self.has_lease())
+            .await
+    }
+
+    fn has_lease(&self) -> bool {
+        let lease = &self.backend.lease;
+        lease.is_single_registry() || self.epoch.is_some() && lease.epoch() == self.epoch
     }
 
     /// Removes the history that the CNCF registry keeps of each tag. Without the tag it is unused; a concurrent push of
@@ -333,11 +344,13 @@ impl TagEditor<'_> {
         let directories: Vec<_> = tags.iter().map(|tag| layout::tag(name, tag)).collect();
         let content = digest.as_str().as_bytes();
         let mut removed = vec![false; tags.len()];
+        let is_held = || self.has_lease();
         let removal = store.remove_each_if(
             &directories,
             layout::CURRENT_LINK,
             content,
             layout::INDEXES,
+            &is_held,
             &mut removed,
         );
         let removal = fence.send(removal).await;

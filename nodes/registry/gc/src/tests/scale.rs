@@ -207,7 +207,12 @@ impl FencedWrites for SimulatedStore {
     async fn put_new(&self, _write: Put) -> Result<bool> {
         Err(StoreError::Fenced)
     }
-    async fn remove_if(&self, _path: &StorePath, _expected: Expected<'_>) -> Result<bool> {
+    async fn remove_if_held(
+        &self,
+        _path: &StorePath,
+        _expected: Expected<'_>,
+        _is_held: roadstead_storage_driver::IsHeld<'_>,
+    ) -> Result<bool> {
         Err(StoreError::Fenced)
     }
     async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>> {

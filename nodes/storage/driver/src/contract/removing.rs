@@ -55,7 +55,28 @@ pub(super) async fn removal_of_many(driver: &dyn Driver) {
     put(driver, "/many/e/index/x/link", b"old").await;
     let all = ["a", "b", "c", "d", "e", "f"].map(directory);
     let mut removed = [false; 6];
-    let removal = driver.remove_each_if(&all, "current/link", b"old", "index", &mut removed);
+    let removal = driver.remove_each_if(
+        &all,
+        "current/link",
+        b"old",
+        "index",
+        &|| false,
+        &mut removed,
+    );
+    assert!(
+        matches!(removal.await, Err(StoreError::Fenced)),
+        "a removal needs its lease"
+    );
+    assert_eq!(get(driver, "/many/a/current/link").await, "old");
+
+    let removal = driver.remove_each_if(
+        &all,
+        "current/link",
+        b"old",
+        "index",
+        &|| true,
+        &mut removed,
+    );
     removal.await.expect("remove_each_if succeeds");
     assert_eq!(removed, [true, false, true, false, false, false]);
     for name in ["a", "c"] {
@@ -102,7 +123,7 @@ pub(super) async fn racing_replacements(driver: &dyn Driver) {
         put(driver, "/r/link", b"old").await;
         let directory = [path("/r")];
         let (removed, ()) = futures::future::join(
-            driver.remove_each_if(&directory, "link", b"old", "index", &mut [false]),
+            driver.remove_each_if(&directory, "link", b"old", "index", &|| true, &mut [false]),
             put(driver, "/r/link", b"new"),
         )
         .await;

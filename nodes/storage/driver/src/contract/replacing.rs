@@ -106,6 +106,13 @@ async fn removal(driver: &dyn Driver, fenced: Fenced) {
     assert!(!removed.expect("no error"), "a different file stays");
     assert_eq!(get(driver, "/t/link").await, "4");
     let now = seen(driver, "/t/link").await;
+    let removed = driver
+        .remove_if_held(&link, Expected::Version(&now), &|| false)
+        .await;
+    assert!(
+        matches!(removed, Err(StoreError::Fenced)),
+        "a removal needs its lease"
+    );
     for is_there in [true, false] {
         let removed = driver.remove_if(&link, Expected::Version(&now)).await;
         assert_eq!(removed.expect("no error"), is_there);

@@ -23,12 +23,27 @@ pub trait FencedWrites: FileStore {
 
     /// Removes a small file if it is the expected one, and returns whether it did. A file that another writer put there
     /// meanwhile stays, or is put back.
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>)
-    -> Result<bool, StoreError>;
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
+        self.remove_if_held(path, expected, &|| true).await
+    }
+
+    /// The same under a lease; fails with [`StoreError::Fenced`] without it. However long the caller is paused, a file that
+    /// replaces the expected version after the end of that lease stays, even with the same content. In a bucket, that holds once
+    /// the requests have expired that were signed under the lease.
+    async fn remove_if_held(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+        is_held: IsHeld<'_>,
+    ) -> Result<bool, StoreError>;
 
     /// Removes the file of that path from each of these directories if it has this content, and then the directory `beside`
-    /// it. Directories that are empty then go as well. Like [`remove_if`](Self::remove_if), but faster for many: a file that
-    /// another writer puts there meanwhile stays, or is put back.
+    /// it. Directories that are empty then go as well. Like [`remove_if_held`](Self::remove_if_held), but faster for many: a
+    /// file that another writer puts there meanwhile stays, or is put back.
     ///
     /// `removed` has a flag for each directory, which is set when its file is removed: so it also holds after a failure.
     /// The call then finishes the requests that it began, and the caller can read whether the failed ones had an effect.
@@ -38,6 +53,7 @@ pub trait FencedWrites: FileStore {
         file: &str,
         content: &[u8],
         beside: &str,
+        is_held: IsHeld<'_>,
         removed: &mut [bool],
     ) -> Result<(), StoreError> {
         let mut removals = Vec::new();
@@ -47,7 +63,9 @@ pub trait FencedWrites: FileStore {
                 let (Ok(file), Ok(beside)) = (below(file), below(beside)) else {
                     return Ok(());
                 };
-                *removed = self.remove_if(&file, Expected::Content(content)).await?;
+                *removed = self
+                    .remove_if_held(&file, Expected::Content(content), is_held)
+                    .await?;
                 if *removed {
                     self.remove(&beside).await.optional()?;
                     self.prune(directory).await?;
@@ -113,10 +131,12 @@ pub trait FencedWrites: FileStore {
 pub struct FencingToken<'a> {
     /// Never given twice.
     pub epoch: u64,
-    /// Whether the lease of that epoch is held, by a monotonic clock. Where a store fences by expiry, it is asked after the
-    /// request was signed.
-    pub is_held: &'a (dyn Fn() -> bool + Send + Sync),
+    pub is_held: IsHeld<'a>,
 }
+
+/// Whether the caller's lease is held, by a monotonic clock. Where a store fences by expiry, it is asked after the request was
+/// signed.
+pub type IsHeld<'a> = &'a (dyn Fn() -> bool + Send + Sync);
 
 /// Asks whether the caller may still remove. An unknown answer counts as no.
 pub type StillAllowed<'a> = &'a (dyn Fn() -> BoxFuture<'static, bool> + Send + Sync);

@@ -6,10 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::FilesystemDriver;
-use super::tree::Tree;
+use super::tree::{Trash, Tree};
 use super::write_threads::WriteSize;
 use crate::driver::{
-    Expected, FencedPut, FencedWrites, FencingToken, FileVersion, Put, RemovalOutcome, StillAllowed,
+    Expected, FencedPut, FencedWrites, FencingToken, FileVersion, IsHeld, Put, RemovalOutcome,
+    StillAllowed,
 };
 use crate::{StoreError, StorePath};
 
@@ -21,6 +22,31 @@ const OPEN_AT_ONCE: usize = 256;
 const EMPTIED_AT_ONCE: usize = 100;
 const EMPTIED_AFTER: Duration = Duration::from_secs(10);
 
+impl FilesystemDriver {
+    fn empty_later(&self, trash: Vec<Trash>, is_large: bool) {
+        let (tree, emptying) = (Arc::clone(&self.tree), Arc::clone(&self.emptying));
+        let start_emptying = move || {
+            let emptied = Arc::clone(&tree);
+            tree.writes.start(WriteSize::Unknown, move || {
+                for one in &trash {
+                    emptied.empty(one);
+                }
+                Ok(())
+            })
+        };
+        // The caller does not wait for it, and after a crash the sweep removes the rest.
+        if is_large {
+            drop(tokio::spawn(async move {
+                tokio::time::sleep(EMPTIED_AFTER).await;
+                let _alone = emptying.lock().await;
+                let _cut_off = start_emptying().await;
+            }));
+        } else {
+            drop(start_emptying());
+        }
+    }
+}
+
 #[async_trait]
 impl FencedWrites for FilesystemDriver {
     async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
@@ -28,11 +54,17 @@ impl FencedWrites for FilesystemDriver {
             .await
     }
 
-    async fn remove_if(
+    /// The caller has opened an expected version before its lease is checked, so a later file is another one.
+    async fn remove_if_held(
         &self,
         path: &StorePath,
         expected: Expected<'_>,
+        is_held: IsHeld<'_>,
     ) -> Result<bool, StoreError> {
+        if !is_held() {
+            return Err(StoreError::Fenced);
+        }
+
         let path = path.clone();
         match expected {
             Expected::Content(content) => {
@@ -58,38 +90,30 @@ impl FencedWrites for FilesystemDriver {
         file: &str,
         content: &[u8],
         _beside: &str,
+        is_held: IsHeld<'_>,
         removed: &mut [bool],
     ) -> Result<(), StoreError> {
-        let (directories, file, content) =
-            (directories.to_vec(), file.to_owned(), content.to_vec());
-        let mut flags = removed.to_vec();
-        let removing = self.write(WriteSize::Unknown, move |tree| {
-            let trash = tree.remove_each_if(&directories, &file, &content, &mut flags);
-            Ok((flags, trash))
-        });
-        let (flags, trash) = removing.await?;
-        removed.copy_from_slice(&flags);
-        let trash = trash?;
-        let (tree, emptying) = (Arc::clone(&self.tree), Arc::clone(&self.emptying));
-        let is_large = trash.len() > EMPTIED_AT_ONCE;
-        let start_emptying = move || {
-            let emptied = Arc::clone(&tree);
-            tree.writes.start(WriteSize::Unknown, move || {
-                for one in &trash {
-                    emptied.empty(one);
-                }
-                Ok(())
-            })
-        };
-        // The caller does not wait for it, and after a crash the sweep removes the rest.
-        if is_large {
-            drop(tokio::spawn(async move {
-                tokio::time::sleep(EMPTIED_AFTER).await;
-                let _alone = emptying.lock().await;
-                let _cut_off = start_emptying().await;
-            }));
-        } else {
-            drop(start_emptying());
+        let is_large = directories.len() > EMPTIED_AT_ONCE;
+        for (some, removed) in directories
+            .chunks(OPEN_AT_ONCE)
+            .zip(removed.chunks_mut(OPEN_AT_ONCE))
+        {
+            let (some, file, content) = (some.to_vec(), file.to_owned(), content.to_vec());
+            let holders = self
+                .on_disk(move |tree| tree.open_holders(some, &file, &content))
+                .await?;
+            if !is_held() {
+                return Err(StoreError::Fenced);
+            }
+
+            let mut flags = removed.to_vec();
+            let removing = self.write(WriteSize::Unknown, move |tree| {
+                let trash = tree.remove_holders(&holders, &mut flags);
+                Ok((flags, trash))
+            });
+            let (flags, trash) = removing.await?;
+            removed.copy_from_slice(&flags);
+            self.empty_later(trash?, is_large);
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ use crate::driver::{DirectoryEntry, Stat};
 use crate::{DiskSpace, Optional as _, StoreError, StorePath, layout};
 pub use permissions::unwritable_directories;
 use volumes::{Staging, Volumes};
+pub(super) use write::Trash;
 
 const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o777);

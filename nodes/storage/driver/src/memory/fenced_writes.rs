@@ -7,8 +7,8 @@ use async_trait::async_trait;
 
 use super::{File, MemoryDriver, now};
 use crate::driver::{
-    Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, Put, RemovalOutcome,
-    StillAllowed,
+    Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, IsHeld, Put,
+    RemovalOutcome, StillAllowed,
 };
 use crate::{StoreError, StorePath};
 
@@ -23,12 +23,17 @@ impl FencedWrites for MemoryDriver {
         Ok(is_new)
     }
 
-    async fn remove_if(
+    async fn remove_if_held(
         &self,
         path: &StorePath,
         expected: Expected<'_>,
+        is_held: IsHeld<'_>,
     ) -> Result<bool, StoreError> {
         let mut store = self.lock();
+        if !is_held() {
+            return Err(StoreError::Fenced);
+        }
+
         let is_expected = store
             .files
             .get(path.as_str())

@@ -19,7 +19,7 @@ use roadstead_objects::{
     fence, signing,
 };
 use roadstead_storage_driver::{
-    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
+    IsHeld, PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
 };
 use tokio::time::timeout;
 
@@ -282,8 +282,13 @@ impl ObjectService for BucketClient {
             .map(drop)
     }
 
-    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
-        expiring_removals::remove_version(self, key, version).await
+    async fn delete_version(
+        &self,
+        key: &str,
+        version: &str,
+        is_held: IsHeld<'_>,
+    ) -> Result<(), Failure> {
+        expiring_removals::remove_version(self, key, version, is_held).await
     }
 
     async fn sign_put(

@@ -11,8 +11,14 @@ use rustix::io::Errno;
 use super::volumes::{Staging, is_apart};
 use super::write::{ATTEMPTS, Trash};
 use super::{Tree, parent, relative, write_error};
-use crate::driver::Put;
+use crate::driver::{FileVersion, Put};
 use crate::{Optional as _, StoreError, StorePath};
+
+/// Directories with a file of the same name, which is open if it had the expected content.
+pub(in super::super) struct Holders {
+    file: String,
+    directories: Vec<(StorePath, Option<FileVersion>)>,
+}
 
 impl Tree {
     /// Creates a file, durable; false if one exists.
@@ -82,18 +88,39 @@ impl Tree {
         is_it
     }
 
-    /// Moves away each directory whose file has this content, for [`Tree::empty`]: with one sync for all.
-    pub(in super::super) fn remove_each_if(
+    /// Opens each file before it compares the content, so a file that is replaced in between is not taken for the expected one.
+    pub(in super::super) fn open_holders(
         &self,
-        directories: &[StorePath],
+        directories: Vec<StorePath>,
         file: &str,
         content: &[u8],
+    ) -> Result<Holders, StoreError> {
+        let mut opened = Vec::new();
+        for directory in directories {
+            let link = StorePath::of(format_args!("{directory}/{file}"));
+            let seen = self.seen(&link)?;
+            opened.push((directory, self.holds(&link, content)?.then_some(seen)));
+        }
+        Ok(Holders {
+            file: file.to_owned(),
+            directories: opened,
+        })
+    }
+
+    /// Moves away each directory that still has its opened file, for [`Tree::empty`]: with one sync for all.
+    pub(in super::super) fn remove_holders(
+        &self,
+        holders: &Holders,
         removed: &mut [bool],
     ) -> Result<Vec<Trash>, StoreError> {
+        let Holders { file, directories } = holders;
         let mut trash = Vec::new();
-        for (directory, removed) in directories.iter().zip(removed) {
+        for ((directory, seen), removed) in directories.iter().zip(removed) {
             let link = StorePath::of(format_args!("{directory}/{file}"));
-            if !self.holds(&link, content)? {
+            let Some(seen) = seen else {
+                continue;
+            };
+            if !self.has_version(&link, seen)? {
                 continue;
             }
             let aside = match self.set_aside(directory) {
@@ -101,17 +128,20 @@ impl Tree {
                 Err(StoreError::NotFound(_)) => continue,
                 // It is in a lower layer of a container's image, or on a full disk. The rest of it means nothing without the file.
                 Err(error) if is_apart(&error) || error.is_full() => {
-                    *removed = self.remove_if(&link, content)?;
+                    *removed = self.remove_seen(&link, seen)?;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            let is_it = self.take_moved((&aside, file), &link, content);
+            let is_it = self.take_moved((&aside, file), &link, seen);
             trash.push(Trash(aside));
             *removed = is_it?;
         }
         self.listings.forget_files();
-        let mut above: Vec<&str> = directories.iter().map(|it| parent(relative(it))).collect();
+        let mut above: Vec<&str> = directories
+            .iter()
+            .map(|(directory, _)| parent(relative(directory)))
+            .collect();
         above.dedup();
         for above in above {
             self.sync_names_in(above)?;
@@ -119,7 +149,7 @@ impl Tree {
         Ok(trash)
     }
 
-    /// Removes the file from a directory that was moved away if it has this content, and otherwise returns it to `path`.
+    /// Removes the file from a directory that was moved away if it is the version that was seen, and otherwise returns it to `path`.
     ///
     /// A writer that looked up the directory before it moved still renames its file into it. So the file's directory is
     /// removed, too: that fails if such a file has arrived, and afterwards the writer fails and starts again at `path`.
@@ -127,18 +157,17 @@ impl Tree {
         &self,
         (trash, file): (&str, &str),
         path: &StorePath,
-        content: &[u8],
+        seen: &FileVersion,
     ) -> Result<bool, StoreError> {
         let moved = StorePath::of(format_args!("/{trash}/{file}"));
         let holder = parent(relative(&moved));
         // Behind a symbolic link, the file may be another tag's.
         if !self.is_plain_directory(trash) || !self.is_plain_directory(holder) {
-            return self.check_or_put_back(&moved, path, content);
+            return self.check_or_put_back(&moved, path, seen);
         }
         let mut is_it = false;
         while let Some(aside) = self.set_file_aside(&moved).optional()? {
-            is_it =
-                self.check_or_put_back(&StorePath::of(format_args!("/{aside}")), path, content)?;
+            is_it = self.check_or_put_back(&StorePath::of(format_args!("/{aside}")), path, seen)?;
             let _swept_later = self.unlink(&aside);
             if unlinkat(&self.root, holder, AtFlags::REMOVEDIR).is_ok() {
                 break;
@@ -151,9 +180,9 @@ impl Tree {
         &self,
         aside: &StorePath,
         path: &StorePath,
-        content: &[u8],
+        seen: &FileVersion,
     ) -> Result<bool, StoreError> {
-        let is_it = self.holds(aside, content);
+        let is_it = self.has_version(aside, seen);
         if !matches!(is_it, Ok(true)) {
             self.put_back(aside, path)?;
             // Its writer may have acknowledged it by now.
@@ -258,10 +287,33 @@ mod tests {
     }
 
     fn remove(tree: &Tree, tag: &str) -> [bool; 1] {
-        let (tag, mut removed) = ([tag.parse().unwrap()], [false]);
-        let removal = tree.remove_each_if(&tag, "current/link", b"old", &mut removed);
-        removal.unwrap();
+        remove_opened(tree, &open(tree, tag))
+    }
+
+    fn open(tree: &Tree, tag: &str) -> Holders {
+        let tag = vec![tag.parse().unwrap()];
+        tree.open_holders(tag, "current/link", b"old").unwrap()
+    }
+
+    fn remove_opened(tree: &Tree, holders: &Holders) -> [bool; 1] {
+        let mut removed = [false];
+        tree.remove_holders(holders, &mut removed).unwrap();
         removed
+    }
+
+    #[test]
+    fn a_paused_removal_leaves_a_file_that_was_removed_and_written_again() {
+        let (root, tree) = tree_with_tag();
+        let paused = open(&tree, "/tags/a");
+        assert_eq!(remove(&tree, "/tags/a"), [true]);
+        let (path, content) = ("/tags/a/current/link".parse().unwrap(), "old".into());
+        tree.put(&[Put { path, content }]).unwrap();
+
+        assert_eq!(remove_opened(&tree, &paused), [false]);
+        assert_eq!(
+            std::fs::read(root.path().join("tags/a/current/link")).unwrap(),
+            b"old"
+        );
     }
 
     /// As in a system call that resolved the directory before the removal and continues afterwards.

@@ -232,10 +232,18 @@ impl Tree {
         path: &StorePath,
         seen: &FileVersion,
     ) -> Result<bool, StoreError> {
-        self.remove_where(path, |path| match self.open_file(path).optional()? {
+        self.remove_where(path, |path| self.has_version(path, seen))
+    }
+
+    pub(super) fn has_version(
+        &self,
+        path: &StorePath,
+        seen: &FileVersion,
+    ) -> Result<bool, StoreError> {
+        match self.open_file(path).optional()? {
             Some(now) => is_seen(&now, seen),
             None => Ok(false),
-        })
+        }
     }
 }
 
