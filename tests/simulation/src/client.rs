@@ -48,6 +48,8 @@ struct Answer {
     status: u16,
     /// The connection broke, as it does when the network loses the request or its answer.
     is_reset: bool,
+    /// A gateway or a relay has sent this change of a manifest to a second node.
+    was_repeated: bool,
     headers: HeaderMap,
     body: Bytes,
 }
@@ -198,7 +200,7 @@ impl<'a> Client<'a> {
             .model
             .borrow_mut()
             .attempts
-            .begin(change, clock::now());
+            .begin(change.clone(), clock::now());
         let answer = request.await;
         let is_acknowledged = matches!(answer.status, 201 | 202);
         self.site
@@ -206,6 +208,12 @@ impl<'a> Client<'a> {
             .borrow_mut()
             .attempts
             .end(attempt, is_acknowledged, clock::now());
+        if answer.was_repeated {
+            self.site
+                .model
+                .borrow_mut()
+                .add_first_attempt(change, answer.span);
+        }
         answer
     }
 
@@ -220,6 +228,7 @@ impl<'a> Client<'a> {
             span: Span::at(clock::now()),
             status: 0,
             is_reset: false,
+            was_repeated: false,
             headers: HeaderMap::new(),
             body: Bytes::new(),
         };
@@ -255,6 +264,7 @@ impl<'a> Client<'a> {
         }
         answer.from = node.to_string();
         answer.span.ended = clock::now();
+        answer.was_repeated = network::was_repeated(&method, path, answer.span.began);
 
         let error = if answer.status >= 400 {
             &answer.body[..]

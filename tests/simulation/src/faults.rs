@@ -19,6 +19,7 @@ use crate::storage::Storage;
 use crate::storage::traffic::{Moment, StorageFaults};
 use crate::world::network::{self, Route};
 use crate::world::{Address, clock, host, scratch, trace};
+pub(crate) use overtaking::{Interleaving, overtake};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Fault {
@@ -103,18 +104,7 @@ impl Fault {
                 announce("all machines lose power, and return one by one");
                 power_cut(cluster, lasts).await;
             }
-            Self::MissingMount => {
-                let lasts = lasts + Duration::from_secs(15);
-                trace::event(format_args!(
-                    "for {lasts:.1?}: {node} finds an empty storage if it starts"
-                ));
-                cluster.change(node, |machine| {
-                    machine.wrong_storage =
-                        Some(Storage::empty(cluster.settings.set_up.is_directory()));
-                });
-                sleep(lasts).await;
-                cluster.change(node, |machine| machine.wrong_storage = None);
-            }
+            Self::MissingMount => miss_mount(cluster, node, lasts + Duration::from_secs(15)).await,
             Self::LostDisk => {
                 let member = Address::Member(one_of(&[1, 2, 3]));
                 announce(&format!("{member} is down, and returns with an empty disk"));
@@ -127,7 +117,9 @@ impl Fault {
                 announce(&format!("{victim} is paused"));
                 pause(victim, lasts).await;
             }
-            Self::Overtaking => Box::pin(overtaking::happen(site)).await,
+            Self::Overtaking => {
+                Box::pin(overtake(site, &Interleaving::draw(&cluster.settings))).await;
+            }
             Self::Partition => partition(cluster, victim, lasts).await,
             Self::LossyNetwork => {
                 let percent = one_of(&[1, 5, 20]);
@@ -165,16 +157,7 @@ impl Fault {
                 announce("the storage is full");
                 trouble_storage(cluster, lasts, |faults| &mut faults.is_full, true).await;
             }
-            Self::WrongClock => {
-                let seconds: i64 = one_of(&[5, 90, 1_200, 7_200]) * one_of(&[-1, 1]);
-                trace::event(format_args!(
-                    "from now on, the only wrong clock is that of {victim}: {seconds:+} s"
-                ));
-                host::set_wrong_clock(Some((victim, seconds)));
-                site.model
-                    .borrow_mut()
-                    .set_wrong_clock(seconds, clock::now());
-            }
+            Self::WrongClock => set_wrong_clock(site, victim),
             Self::FailingEndpoint => {
                 announce("the endpoint of webhooks answers 503");
                 site.endpoint
@@ -185,10 +168,7 @@ impl Fault {
             }
             Self::LostNode => {
                 announce(&format!("{node} is down, and returns with an empty disk"));
-                site.model.borrow_mut().lost_queues.push(clock::now());
-                cluster.change(node, |machine| {
-                    machine.state = Some(scratch::new_directory())
-                });
+                lose_queue(site, node);
                 crash(cluster, node, lasts).await;
             }
             Self::RemoteOutage => fail_remote(site, lasts).await,
@@ -223,6 +203,34 @@ pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
             return Some(request.from);
         }
     }
+}
+
+async fn miss_mount(cluster: &Cluster, node: Address, lasts: Duration) {
+    trace::event(format_args!(
+        "for {lasts:.1?}: {node} finds an empty storage if it starts"
+    ));
+    let empty = Storage::empty(cluster.settings.set_up.is_directory());
+    cluster.change(node, |machine| machine.wrong_storage = Some(empty));
+    sleep(lasts).await;
+    cluster.change(node, |machine| machine.wrong_storage = None);
+}
+
+fn set_wrong_clock(site: &Site, victim: Address) {
+    let seconds: i64 = one_of(&[5, 90, 1_200, 7_200]) * one_of(&[-1, 1]);
+    trace::event(format_args!(
+        "from now on, the only wrong clock is that of {victim}: {seconds:+} s"
+    ));
+    host::set_wrong_clock(Some((victim, seconds)));
+    site.model
+        .borrow_mut()
+        .set_wrong_clock(seconds, clock::now());
+}
+
+fn lose_queue(site: &Site, node: Address) {
+    let empty = scratch::new_directory();
+    site.cluster
+        .change(node, |machine| machine.state = Some(empty));
+    site.model.borrow_mut().lost_queues.push(clock::now());
 }
 
 async fn crash(cluster: &Cluster, victim: Address, lasts: Duration) {

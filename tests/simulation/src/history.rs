@@ -56,11 +56,15 @@ pub(crate) struct Plan {
     /// In each round, also during the recovery: machines with a limited lifetime are no fault.
     replaces_nodes: bool,
     rolls_back: bool,
+    drill: Option<Drill>,
     pub(crate) ignores_delete_conditions: bool,
 }
 
 impl Plan {
-    pub(crate) fn draw(settings: Settings) -> Self {
+    pub(crate) fn draw(mut settings: Settings) -> Self {
+        // A read-only node has no feed of changes, so a peer must not be sent there.
+        settings.has_read_only_node &= !settings.has(Feature::Sites);
+
         let mut actions = some_of(one_of(&[35, 60, 85]));
         actions.retain(|action: &Action| !action.needs_feature());
         actions.push(Action::Push);
@@ -79,9 +83,35 @@ impl Plan {
             percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
             rolls_back: !settings.are_defaults && chance::one_in(4),
+            drill: Drill::draw(&settings),
             ignores_delete_conditions: false,
             settings,
         }
+    }
+}
+
+/// One failure at the end of a history, with a promise of its own. It can skip no time, and so takes as long as all rounds.
+#[derive(Debug, Clone, Copy)]
+enum Drill {
+    Availability,
+    Status,
+    Mirror,
+    Replication,
+}
+
+impl Drill {
+    fn draw(settings: &Settings) -> Option<Self> {
+        let mut drills = vec![None, Some(Self::Status)];
+        if settings.nodes > 1 {
+            drills.push(Some(Self::Availability));
+        }
+        if settings.has(Feature::Mirror) {
+            drills.extend([Some(Self::Mirror); 2]);
+        }
+        if settings.has(Feature::Sites) {
+            drills.extend([Some(Self::Replication); 2]);
+        }
+        one_of(&drills)
     }
 }
 
@@ -374,21 +404,18 @@ impl History {
         }
     }
 
-    /// A drill takes as long as the rest of a history, since it can skip no time. So a history has one at most.
     async fn drill(&self) {
         let site = &*self.site;
-        let settings = &self.plan.settings;
-        // A wrong clock does not end by itself, and an overtaking does not last.
-        let fault = chance::pick(&self.plan.faults)
-            .filter(|fault| !matches!(fault, Fault::WrongClock | Fault::Overtaking));
+        // A wrong clock does not end by itself, and an overtaking does not last. The most common failure is a dead process.
+        let mut faults = self.plan.faults.clone();
+        faults.retain(|fault| !matches!(fault, Fault::WrongClock | Fault::Overtaking));
+        let fault = chance::pick(&faults).map(|drawn| one_of(&[drawn, Fault::Crash]));
 
-        match (chance::within(0..4), &site.remote, fault) {
-            (0, Some(remote), _) if settings.has(Feature::Mirror) => {
-                Box::pin(mirror::drill(site, remote)).await
-            }
-            (1, _, _) if settings.has(Feature::Sites) => Box::pin(replication::drill(site)).await,
-            (2, _, _) => Box::pin(availability::drill(site)).await,
-            (3, _, Some(fault)) => {
+        match (self.plan.drill, &site.remote, fault) {
+            (Some(Drill::Mirror), Some(remote), _) => Box::pin(mirror::drill(site, remote)).await,
+            (Some(Drill::Replication), _, _) => Box::pin(replication::drill(site)).await,
+            (Some(Drill::Availability), _, _) => Box::pin(availability::drill(site)).await,
+            (Some(Drill::Status), _, Some(fault)) => {
                 let happen = async |lasts| Box::pin(fault.happen(site, None, lasts)).await;
                 Box::pin(status::drill(site, happen)).await;
             }

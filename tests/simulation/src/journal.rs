@@ -15,8 +15,9 @@ use crate::world::{clock, trace};
 /// Call it after a round without faults.
 pub(crate) async fn check(site: &Site, round: Span) {
     let changes = site.model.borrow().changes_with_entry(round);
-    for (tag, image, earliest) in changes {
-        let earliest = clock::date() - clock::now().saturating_sub(earliest);
+    let tolerance = site.model.borrow().tolerance();
+    for (tag, image, requested) in changes {
+        let earliest = clock::date() - clock::now().saturating_sub(requested) - tolerance;
         if succeeds_in_time(async || has_entry(site, &tag, image, earliest).await).await {
             count("history: has an entry");
         } else {

@@ -1,11 +1,13 @@
 //! Histories that are written down, since any change of the program moves what a seed does.
 
+mod losses;
+
 use std::time::Duration;
 
 use roadstead_seeded::chance;
 use tokio::time::sleep;
 
-use crate::faults::{self, Fault, cut};
+use crate::faults::{self, Interleaving, cut, overtake};
 use crate::history::{check_service, succeeds_in_time};
 use crate::settings::{Feature, Retention, SetUp, Settings, one_of};
 use crate::site::Site;
@@ -33,6 +35,16 @@ pub(crate) enum Script {
     FormerCounter,
     /// The only node hears nothing from one member after the other
     DeafNode,
+    /// The only node of a cluster starts without its storage, after its lease has ended
+    MissingMount,
+    /// A push takes half an hour, with a collection after each layer
+    SlowPush,
+    /// An untagged image is pulled only at a read-only node, which is then killed
+    ReadOnlyPull,
+    /// No node lives as long as the interval between two collections
+    ReplacedNodes,
+    /// A tag moves during the deletion of its image, in a bucket that ignores the condition of a removal
+    IgnoredCondition,
     /// Several changes are held up and overtaken, one after the other
     Overtaking,
 }
@@ -41,7 +53,13 @@ impl Script {
     pub(crate) fn settings(self, set_up: Option<SetUp>) -> Settings {
         let mut settings = Settings::smallest(set_up.unwrap_or(SetUp::ClusterBucket));
         match self {
-            Self::EarlyPurge | Self::FormerCollector => {}
+            Self::EarlyPurge | Self::FormerCollector | Self::SlowPush | Self::IgnoredCondition => {}
+            Self::MissingMount => settings.nodes = 1,
+            Self::ReadOnlyPull => settings.has_read_only_node = true,
+            Self::ReplacedNodes => {
+                (settings.are_defaults, settings.gc.interval) =
+                    (false, Some(losses::COLLECTION_INTERVAL));
+            }
             Self::FormerCounter => (settings.are_defaults, settings.quota) = (false, Some(1 << 20)),
             Self::DeafNode => (settings.members, settings.nodes) = (3, 1),
             Self::Overtaking => return overtaking_settings(set_up),
@@ -50,6 +68,9 @@ impl Script {
     }
 
     pub(crate) async fn run(self, settings: Settings) {
+        // Drawn before the program runs, so that a change of the program does not move them.
+        let interleavings = [(); OVERTAKINGS].map(|()| Interleaving::draw(&settings));
+
         let site = Site::start(settings);
         check_service(&site).await;
         match self {
@@ -57,15 +78,33 @@ impl Script {
             Self::FormerCollector => former_collector(&site).await,
             Self::FormerCounter => former_counter(&site).await,
             Self::DeafNode => Box::pin(deaf_node(&site)).await,
-            Self::Overtaking => Box::pin(overtaking(&site)).await,
+            Self::MissingMount => losses::missing_mount(&site).await,
+            Self::SlowPush => losses::slow_push(&site).await,
+            Self::ReadOnlyPull => losses::read_only_pull(&site).await,
+            Self::ReplacedNodes => losses::replaced_nodes(&site).await,
+            Self::IgnoredCondition => {
+                site.cluster
+                    .storage
+                    .bucket()
+                    .lock()
+                    .ignores_delete_conditions = true;
+                Box::pin(overtaking(&site, &[Interleaving::move_during_deletion()])).await;
+            }
+            Self::Overtaking => Box::pin(overtaking(&site, &interleavings)).await,
         }
     }
 }
 
 async fn early_purge(site: &Site) {
     let purge = Moment("list", "roadstead/uploads");
-    let leader = first_to(site, purge, site.skip(Duration::from_hours(2))).await;
+    let mut requests = site.cluster.storage.traffic.lock().observe();
+    site.skip(Duration::from_hours(2)).await;
     sleep(PAUSE).await;
+
+    // The skip may have changed the leader.
+    let purges =
+        std::iter::from_fn(|| requests.try_recv().ok()).filter(|request| purge.is(request));
+    let leader = purges.last().expect("a purge is due").from;
 
     refuse(site, &[Moment("get", "roadstead/schedule"), purge]);
     site.cluster.remove(leader).await;
@@ -138,9 +177,13 @@ fn overtaking_settings(set_up: Option<SetUp>) -> Settings {
     settings
 }
 
-async fn overtaking(site: &Site) {
-    for _change in 0..OVERTAKINGS {
-        Box::pin(Fault::Overtaking.happen(site, None, Duration::ZERO)).await;
+async fn overtaking(site: &Site, interleavings: &[Interleaving]) {
+    for interleaving in interleavings {
+        site.during(
+            |model| &mut model.faults,
+            Box::pin(overtake(site, interleaving)),
+        )
+        .await;
         sleep(LANDS_WITHIN).await;
         inspection::check(site);
         check_service(site).await;

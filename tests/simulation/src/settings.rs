@@ -46,6 +46,7 @@ impl SetUp {
 }
 
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(crate) struct Settings {
     pub(crate) set_up: SetUp,
     pub(crate) features: Vec<Feature>,

@@ -14,7 +14,7 @@ use crate::client::{Client, Push};
 use crate::cluster::Connector;
 use crate::counts::count;
 use crate::image::Repository;
-use crate::settings::member_address;
+use crate::settings::{Feature, member_address};
 use crate::site::Site;
 use crate::world::{Address, host, network, trace};
 
@@ -31,7 +31,9 @@ pub(crate) async fn check_all_is_well(site: &Site) {
     let deadline = Instant::now() + NOTICED_WITHIN;
     loop {
         let is_last = Instant::now() >= deadline;
-        let Some(problem) = ask(site).await.pop() else {
+        let mut problems = ask(site).await;
+        problems.retain(|sentence| !outlasts_its_cause(site, sentence));
+        let Some(problem) = problems.pop() else {
             return count("status: all is well");
         };
         if is_last {
@@ -158,6 +160,15 @@ pub(crate) fn connect_to_members(site: &Site) -> RemoteMetadata {
     let members = (1..=settings.members).map(member_address).collect();
     let connector = Arc::new(Connector(Address::Client));
     RemoteMetadata::over(connector, members, BUDGET, host::boot_clock()).expect("valid addresses")
+}
+
+/// These problems stay until the failed operation is tried again: a mirror's request, and the collection after its eviction.
+fn outlasts_its_cause(site: &Site, sentence: &str) -> bool {
+    let settings = &site.cluster.settings;
+    let is_unscheduled =
+        settings.gc.interval.is_none() && sentence.contains("run of garbage collection failed");
+    settings.has(Feature::Mirror)
+        && (is_unscheduled || sentence.starts_with("The mirrored registry"))
 }
 
 fn is_about_quota(sentence: &str) -> bool {

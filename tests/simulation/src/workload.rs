@@ -149,7 +149,7 @@ impl Workload {
             }
             (Action::Release, _) if settings.has(Feature::Immutable) => self.release().await,
             (Action::ChangeRemote, _) if let Some(remote) = &site.remote => {
-                remote::change_tag(remote).await
+                remote::change_tag(remote).await;
             }
             (Action::PullCopy, _) if site.remote.is_some() => self.pull_copy().await,
             // Also in place of an action that has nothing to act on.

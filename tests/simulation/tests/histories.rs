@@ -64,11 +64,59 @@ fn content_that_a_collection_is_removing_can_be_used_again() {
     }
 }
 
+/// A seed of this script draws the same moments after any change of the program.
+fn overtake(seed: &str) {
+    for set_up in ["--set-up=cluster-bucket", "--set-up=cluster-directory"] {
+        let printed = simulate(&[seed, set_up, "--script=overtaking", "--counts"]);
+        assert!(printed.contains("Pause of a node in a change"), "{printed}");
+    }
+}
+
 #[test]
 fn a_node_that_loses_its_lease_in_a_write_breaks_no_tag() {
-    for set_up in ["--set-up=cluster-bucket", "--set-up=cluster-directory"] {
-        let printed = simulate(&["--seed=5", set_up, "--script=lost-lease", "--counts"]);
-        assert!(printed.contains("a node is paused in a write"), "{printed}");
+    overtake("--seed=10");
+}
+
+#[test]
+fn a_node_that_loses_its_lease_in_a_deletion_removes_no_later_push() {
+    overtake("--seed=0");
+}
+
+#[test]
+fn webhooks_mirrors_and_second_sites_keep_their_promises() {
+    let printed = simulate(&[
+        "--first=1",
+        "--seeds=2",
+        "--jobs=1",
+        "--set-up=single-directory",
+        "--features=immutable,webhooks,mirror,sites",
+        "--counts",
+    ]);
+    for outcome in [
+        "client: push: 400",
+        "webhook: push",
+        "client: pull by Mirror: 200",
+        "mirror: serves a cached image in an outage",
+        "replication: catches up after an outage",
+        "replication: verify succeeds",
+    ] {
+        assert!(
+            printed.contains(outcome),
+            "{printed}no history had {outcome}"
+        );
+    }
+}
+
+#[test]
+fn rare_operations_lose_no_image_and_leave_no_garbage() {
+    for script in [
+        "missing-mount",
+        "slow-push",
+        "read-only-pull",
+        "replaced-nodes",
+    ] {
+        let printed = simulate(&["--seed=0", "--script", script]);
+        assert!(printed.contains("passed"), "{printed}");
     }
 }
 
@@ -99,20 +147,17 @@ fn the_promises_hold_for_deletions_during_partitions() {
     assert!(printed.contains("client: delete: 202"), "{printed}");
 }
 
-/// In these histories, a push that does not wait falls between a deletion's read of a tag and its removal.
 #[test]
 fn a_moved_tag_stays_in_a_bucket_that_ignores_the_condition_of_a_removal() {
-    for seed in ["--seed=3", "--seed=18"] {
-        let printed = simulate(&[
-            seed,
-            "--nodes=3",
-            "--faults=slow-storage",
-            "--actions=race",
-            "--ignore-delete-conditions",
-            "--counts",
-        ]);
-        assert!(printed.contains("client: delete: 202"), "{printed}");
-        assert!(printed.contains("client: tag: 201"), "{printed}");
+    for set_up in ["--set-up=cluster-bucket", "--set-up=single-bucket"] {
+        let printed = simulate(&["--seed=0", set_up, "--script=ignored-condition", "--counts"]);
+        for outcome in [
+            "DeleteImage is held",
+            "client: delete: 202",
+            "client: tag: 201",
+        ] {
+            assert!(printed.contains(outcome), "{printed}");
+        }
     }
 }
 

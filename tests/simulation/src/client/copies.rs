@@ -48,7 +48,7 @@ impl<'a> Client<'a> {
 
         let found = image
             .as_ref()
-            .map_or_else(|| "no image".to_owned(), |image| image.to_string());
+            .map_or_else(|| "no image".to_owned(), ToString::to_string);
         answer.note(
             &format!("pull by {source:?}"),
             format_args!("{tag}, which is {found}"),

@@ -257,6 +257,7 @@ impl Push {
                     && model.faults.overlap(since_renewal);
                 may_lose(&self.image.top) || has_expired || seems_from_the_future
             }
+            405 => model.may_have_only_read_only_node(answer.span),
             0 | 201 | 500.. => true,
             _ => false,
         };

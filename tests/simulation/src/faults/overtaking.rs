@@ -2,11 +2,14 @@
 //!
 //! Each guard and fence protects such a gap between a check and its write, and a fault at a random moment seldom falls into one.
 
+mod interleaving;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use roadstead_seeded::chance;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{crash, cut, pause};
 use crate::client::{Client, Push};
@@ -15,155 +18,15 @@ use crate::image::{Image, Repository, Tag};
 use crate::operator;
 use crate::settings::{Feature, Settings, one_of};
 use crate::site::Site;
-use crate::storage::traffic::Moment;
 use crate::world::network::Route;
 use crate::world::{Address, trace};
-
-/// Around the ends of a lease (8 s), of a request's first attempt (10 s), of its signature (20 s), and of a collection's wait for
-/// these (40 s).
-const SECONDS_HELD: [u64; 9] = [2, 2, 2, 5, 13, 19, 19, 50, 90];
-
-/// A change that has not reached its request by then never will.
-const REACHED_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) use interleaving::Interleaving;
+use interleaving::{Step, Trouble};
 
 /// A collection may wait for the held node's lease and requests.
 const STEP_WITHIN: Duration = Duration::from_secs(100);
 
 const READ_WITHIN: Duration = Duration::from_millis(200);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    /// Sends only the manifest of the image.
-    Tag,
-    /// The same, under a tag of its own.
-    AddTag,
-    /// Gives the tag the other image.
-    Move,
-    /// Of the image, with its layers.
-    Push,
-    /// Of a new image with the same layers.
-    BuildOn,
-    DeleteTag,
-    DeleteImage,
-    Collect,
-    RunRetention,
-    /// Of the tag and the image, at each node.
-    Pull,
-}
-
-/// The held change, and the requests at which it may be held.
-struct Held {
-    step: Step,
-    /// Otherwise the image is garbage.
-    needs_tag: bool,
-    moments: &'static [Moment],
-    overtaking: &'static [Step],
-}
-
-const TAG_WRITES: &[Moment] = &[
-    Moment("head", "/_manifests/"),
-    Moment("put", "/revisions/"),
-    Moment("put", "/current/link"),
-    Moment("put", "/current/link"),
-    Moment("put", "/current/link"),
-];
-
-const CHANGES: &[Held] = &[
-    Held {
-        step: Step::Tag,
-        needs_tag: false,
-        moments: TAG_WRITES,
-        overtaking: &[
-            Step::Collect,
-            Step::Collect,
-            Step::DeleteImage,
-            Step::DeleteTag,
-            Step::Move,
-        ],
-    },
-    Held {
-        step: Step::Move,
-        needs_tag: true,
-        moments: TAG_WRITES,
-        overtaking: &[
-            Step::Tag,
-            Step::Tag,
-            Step::DeleteTag,
-            Step::DeleteImage,
-            Step::Pull,
-        ],
-    },
-    Held {
-        step: Step::BuildOn,
-        needs_tag: false,
-        moments: &[
-            Moment("head", "/blobs/"),
-            Moment("put", "/_layers/"),
-            Moment("put", "/_manifests/"),
-        ],
-        overtaking: &[Step::Collect],
-    },
-    Held {
-        step: Step::DeleteTag,
-        needs_tag: true,
-        moments: &[
-            Moment("get", "/tags/"),
-            Moment("delete", "/tags/"),
-            Moment("delete", "/tags/"),
-        ],
-        overtaking: &[Step::Tag, Step::Tag, Step::Move, Step::Pull],
-    },
-    Held {
-        step: Step::DeleteImage,
-        needs_tag: true,
-        moments: &[
-            Moment("head", "/revisions/"),
-            Moment("head", "/_layers/"),
-            Moment("list", "/tags"),
-            Moment("delete", "/tags/"),
-            Moment("delete", "/revisions/"),
-            Moment("delete", "/revisions/"),
-        ],
-        overtaking: &[
-            Step::Tag,
-            Step::AddTag,
-            Step::AddTag,
-            Step::Move,
-            Step::Pull,
-        ],
-    },
-    Held {
-        step: Step::Collect,
-        needs_tag: false,
-        moments: &[
-            Moment("list", "/blobs/"),
-            Moment("list", "/_manifests/tags"),
-            Moment("list", "/_layers/sha256/"),
-            Moment("delete", "/revisions/"),
-            Moment("delete", "/_layers/"),
-            Moment("delete", "/blobs/"),
-            Moment("delete", "/blobs/"),
-        ],
-        overtaking: &[
-            Step::Push,
-            Step::Push,
-            Step::BuildOn,
-            Step::Tag,
-            Step::Pull,
-            Step::Collect,
-        ],
-    },
-    Held {
-        step: Step::RunRetention,
-        needs_tag: true,
-        moments: &[
-            Moment("put", "-notes-"),
-            Moment("delete", "/tags/"),
-            Moment("delete", "/tags/"),
-        ],
-        overtaking: &[Step::Move],
-    },
-];
 
 /// The objects that the changes compete for.
 struct Scene<'a> {
@@ -174,33 +37,31 @@ struct Scene<'a> {
     other: Rc<Image>,
 }
 
-pub(super) async fn happen(site: &Site) {
-    let settings = &site.cluster.settings;
-    let possible = CHANGES
-        .iter()
-        .filter(|held| held.step != Step::RunRetention || settings.retention.is_some());
-    let held = one_of(&possible.collect::<Vec<_>>());
-
-    let scene = Scene::prepare(site, held).await;
-    Box::pin(scene.overtake(held)).await;
-    scene.take(Step::Pull, Client::behind_balancer(site)).await;
+pub(crate) async fn overtake(site: &Site, interleaving: &Interleaving) {
+    let scene = Scene::prepare(site, interleaving.held).await;
+    Box::pin(scene.overtake(interleaving)).await;
+    scene.pull_at_nodes().await;
 }
 
 impl<'a> Scene<'a> {
-    async fn prepare(site: &'a Site, held: &Held) -> Self {
+    async fn prepare(site: &'a Site, held: Step) -> Self {
         let settings = &site.cluster.settings;
-        let rule = settings
-            .retention
-            .filter(|_| held.step == Step::RunRetention);
+        let rule = settings.retention.filter(|_| held == Step::RunRetention);
         let repository = rule.map_or(Repository::App, |_| Repository::Builds);
         let new_image = || site.model.borrow_mut().new_image(repository);
         let client = Client::behind_balancer(site);
+
+        // Otherwise a held removal would mostly be that of other garbage.
+        if held == Step::Collect {
+            let _or_still_running =
+                timeout(STEP_WITHIN, Box::pin(operator::collect(site, true, true))).await;
+        }
 
         let image = new_image();
         let tag = draw_tag(settings, &image, held);
         let push = |image: &Rc<Image>, tag| Push::new(Rc::clone(image), tag, true, 1);
         push(&image, Some(tag.clone())).finish(client).await;
-        if !held.needs_tag {
+        if matches!(held, Step::Tag | Step::BuildOn | Step::Collect) {
             client.delete_tag(&tag).await;
         }
 
@@ -222,30 +83,16 @@ impl<'a> Scene<'a> {
         }
     }
 
-    async fn overtake(&self, held: &Held) {
+    async fn overtake(&self, interleaving: &Interleaving) {
         let site = self.site;
-        let lasts = Duration::from_secs(one_of(&SECONDS_HELD));
-        let trouble = one_of(&[
-            None,
-            None,
-            Some(Trouble::Pause),
-            Some(Trouble::Pause),
-            Some(Trouble::Crash),
-            Some(Trouble::Isolation),
-        ]);
-
-        // A paused node is late even if its request is not.
-        let delay = match trouble {
-            Some(Trouble::Pause) => {
-                one_of(&[Duration::ZERO, lasts.min(Duration::from_secs(21)), lasts])
-            }
-            _ => lasts,
-        };
-        let (moment, skipped) = if chance::one_in(5) {
-            (Moment("", ""), chance::within(0..20))
-        } else {
-            (one_of(held.moments), one_of(&[0, 0, 0, 1, 2]))
-        };
+        let Interleaving {
+            held,
+            moment,
+            skipped,
+            delay,
+            trouble,
+            ..
+        } = *interleaving;
         let stalled = site
             .cluster
             .storage
@@ -253,47 +100,50 @@ impl<'a> Scene<'a> {
             .lock()
             .stall(moment, skipped, delay);
 
+        let has_ended = CancellationToken::new();
         let overtaking = async {
-            let Ok(Ok(request)) = timeout(REACHED_WITHIN, stalled).await else {
+            let Some(Ok(request)) = has_ended.run_until_cancelled(stalled).await else {
                 return;
             };
             let node = request.from;
             trace::event(format_args!(
-                "{:?} of {} is held for {delay:?} at {node}: {} {}; {trouble:?} for {lasts:?}",
-                held.step, self.tag, request.operation, request.key
+                "{held:?} of {} is held for {delay:?} at {node}: {} {}; trouble: {trouble:?}",
+                self.tag, request.operation, request.key
             ));
-            count(&format!("fault: {:?} is held, with {trouble:?}", held.step));
+            count(&format!("fault: {held:?} is held"));
 
             let troubling = async {
-                match trouble {
-                    Some(trouble) => trouble.hit(site, node, lasts).await,
-                    None => sleep(lasts).await,
+                if let Some((trouble, lasts)) = trouble {
+                    count(&format!("fault: {trouble:?} of a node in a change"));
+                    trouble.hit(site, node, lasts).await;
                 }
             };
-            tokio::join!(troubling, self.take_other_steps(held, node, lasts));
+            tokio::join!(
+                sleep(delay),
+                troubling,
+                self.take_other_steps(interleaving, node)
+            );
         };
 
-        let client = Client::behind_balancer(site).with_patience(one_of(&[15, 120]));
-        tokio::join!(self.take(held.step, client), overtaking);
+        let client = Client::behind_balancer(site).with_patience(one_of(&[15, 120, 120]));
+        let changing = async {
+            self.take(held, client).await;
+            has_ended.cancel();
+        };
+        tokio::join!(changing, overtaking);
     }
 
-    /// At another node, if there is one.
-    async fn take_other_steps(&self, held: &Held, held_node: Address, lasts: Duration) {
+    /// Mostly at another node, if there is one.
+    async fn take_other_steps(&self, interleaving: &Interleaving, held_node: Address) {
         let cluster = &self.site.cluster;
         let mut others = cluster.nodes();
         others.retain(|node| *node != held_node && !cluster.node_settings(*node).is_read_only);
-        let node = chance::pick(&others).filter(|_| !chance::one_in(6));
-        let client = Client::of_node(self.site, node.unwrap_or(held_node));
+        let node = chance::pick(&others).filter(|_| !chance::one_in(8));
+        let client = Client::of_node(self.site, node.unwrap_or(held_node)).with_patience(60);
 
-        let shortly_before_end = lasts.saturating_sub(Duration::from_secs(3));
-        sleep(one_of(&[
-            Duration::ZERO,
-            shortly_before_end * 2 / 3,
-            shortly_before_end,
-        ]))
-        .await;
-        for _step in 0..chance::within(1..4) {
-            self.take(one_of(held.overtaking), client).await;
+        sleep(interleaving.wait).await;
+        for step in &interleaving.overtaking {
+            self.take(*step, client).await;
         }
     }
 
@@ -345,15 +195,6 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// What happens to the node of the held change.
-#[derive(Debug, Clone, Copy)]
-enum Trouble {
-    Pause,
-    Crash,
-    /// From the members, so that it loses its lease.
-    Isolation,
-}
-
 impl Trouble {
     async fn hit(self, site: &Site, node: Address, lasts: Duration) {
         match self {
@@ -368,10 +209,10 @@ impl Trouble {
     }
 }
 
-fn draw_tag(settings: &Settings, image: &Image, held: &Held) -> Tag {
+fn draw_tag(settings: &Settings, image: &Image, held: Step) -> Tag {
     if image.repository == Repository::Builds {
         Tag::of_build(image)
-    } else if held.step == Step::Tag && settings.has(Feature::Immutable) && chance::one_in(2) {
+    } else if held == Step::Tag && settings.has(Feature::Immutable) && chance::one_in(2) {
         own_tag("v", image)
     } else {
         own_tag("late", image)

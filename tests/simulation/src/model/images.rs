@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Attempt, Model, Pull, Span};
 use crate::image::{Blob, ImageId, Repository};
+use crate::settings::Feature;
 use crate::world::clock::Time;
 
 /// `garbage-collect --now` spares a push until it pauses for this long.
@@ -161,6 +162,17 @@ impl Model {
             .filter(|other| *other != image)
             .flat_map(|other| self.images[other.0].blobs());
         blobs.any(|other| other.digest == blob.digest)
+    }
+
+    /// A gateway then passes on that node's refusal. It learns of the other nodes within some seconds after their start.
+    pub(crate) fn may_have_only_read_only_node(&self, request: Span) -> bool {
+        let recently = Span {
+            began: request.began.saturating_sub(Duration::from_mins(1)),
+            ..request
+        };
+        self.settings.has_read_only_node
+            && self.settings.has(Feature::Gateway)
+            && (self.faults.overlap(recently) || self.restarts.overlap(recently))
     }
 
     /// The bytes that the images of [`Repository::Library`] must not exceed. A restoration may exceed them.

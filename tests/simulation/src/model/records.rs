@@ -13,7 +13,7 @@ pub(crate) const EVENTS_COPIED_WITHIN: Duration = Duration::from_secs(5);
 const MOMENT: Duration = Duration::from_millis(1);
 
 impl Model {
-    /// The tags that were certainly changed during a time without faults, each with its new image and the earliest date of its entry.
+    /// The tags that were certainly changed during a time without faults, each with its new image and the time of its request.
     pub(crate) fn changes_with_entry(&self, quiet: Span) -> Vec<(Tag, Option<ImageId>, Time)> {
         let numbered = self.attempts.all().iter().enumerate();
         let changes = numbered.filter_map(|(number, attempt)| {
@@ -22,8 +22,7 @@ impl Model {
                 && attempt.span.began >= quiet.began
                 && !self.attempts.is_contended(number, attempt.span)
                 && !self.may_change_nothing(attempt);
-            let earliest = attempt.span.began.saturating_sub(self.tolerance());
-            is_certain.then(|| (tag.clone(), attempt.pushed(), earliest))
+            is_certain.then(|| (tag.clone(), attempt.pushed(), attempt.span.began))
         });
         changes.collect()
     }

@@ -27,7 +27,15 @@ const OUTAGE: Duration = Duration::from_secs(10);
 pub(crate) async fn drill(site: &Site, remote: &Site) {
     let tag = Tag::new(Repository::Shared, "cached");
     let client = Client::behind_balancer(site);
-    let pulls = async || client.pull_copy(CopySource::Mirror, &tag).await;
+    // A read-only node caches nothing.
+    let pulls = async || match site.cluster.pick_node(true) {
+        Some(node) => {
+            Client::of_node(site, node)
+                .pull_copy(CopySource::Mirror, &tag)
+                .await
+        }
+        None => false,
+    };
 
     if push_new(remote, &tag).await.is_none() || !succeeds_in_time(pulls).await {
         return trace::violated(&[tag.to_string()], "a mirror does not serve a new image");
