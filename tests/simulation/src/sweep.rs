@@ -213,6 +213,13 @@ impl Sweep {
 
     async fn check_result(&self) {
         check_service(&self.site).await;
+        // The client objects if the image is served after its deletion.
+        if self.change == SweptChange::DeleteImage {
+            Client::behind_balancer(&self.site)
+                .pull_manifest(&self.present)
+                .await;
+        }
+
         let (tag, image) = self.result();
         if !self.leads_to(&tag, image).await {
             trace::violated(
