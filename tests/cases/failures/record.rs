@@ -44,7 +44,7 @@ pub(super) enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Acknowledged,
-    /// No response, or one that does not tell whether the write took effect.
+    /// The client got no response, or an error that does not tell whether its write took effect.
     Unknown,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Address {
     Member(u16),
     #[display("node-{_0}")]
     Node(u16),
-    /// A name for all nodes: each connection goes to one that listens.
+    /// A name for all nodes: each connection goes to a node that listens.
     #[display("balancer")]
     Balancer,
     #[display("gateway")]

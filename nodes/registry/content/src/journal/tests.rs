@@ -73,7 +73,7 @@ fn changes_at_a_wrong_clock_take_the_place_that_their_digests_prove() {
 
 #[test]
 fn the_unknown_order_of_concurrent_changes_moves_no_later_change() {
-    // A push follows a deletion that ends after it. Of two pushes, the one that ends first stays.
+    // A push follows a deletion that ends after it. Of two pushes, the tag keeps the push that ends first.
     let push_and_deletion = [
         (0, 1, 10),
         (0, 1, 30),

@@ -166,7 +166,7 @@ fn narrow_moments() -> Vec<Interleaving> {
     };
 
     vec![
-        // A collection meets a write under a valid lease, and one that outlasts its lease or its signature.
+        // A collection meets a write under a valid lease, and a write that outlasts its lease or its signature.
         hold(Tag, tag_write, 25).after(0, &[Collect]),
         hold(Tag, tag_write, 0).with(Pause, 60).after(0, &[Collect]),
         hold(Tag, tag_write, 21)
