@@ -244,6 +244,9 @@ impl<'c> Attempts<'c> {
                 Err(ErrorCause::Busy(_)) => self.record.lock().failing.push(node),
                 Err(_lost_node) => {}
             }
+            if sent.is_err() && request.is_none() {
+                self.record.lock().deadline.unanswered();
+            }
             sent.map_err(|_logged| UpstreamError {
                 unsent: request.map(Box::new),
             })

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use roadstead_http_server::{
-    AttemptBudget, AttemptTurn, REQUEST_DEADLINE, SHORTEST_DEADLINE, StorageFailure,
+    AttemptBudget, AttemptTurn, LONGEST_PENDING, REQUEST_DEADLINE, SHORTEST_DEADLINE,
+    StorageFailure,
 };
-use roadstead_util::millis;
+use roadstead_util::{millis, scaled};
+use tokio::time::Instant;
 
 /// The part of the deadline that a node gets if another node could be tried after it.
 const FIRST_SHARE: Duration = AttemptBudget::FIRST.deadline;
@@ -25,6 +27,8 @@ pub(crate) struct CallDeadline {
     is_over: bool,
     /// The pause that the failed storage needs before the next attempt.
     pause: Duration,
+    /// Until then, an attempt without an answer may still take effect.
+    pending_until: Option<Instant>,
 }
 
 impl CallDeadline {
@@ -49,12 +53,28 @@ impl CallDeadline {
         } else {
             self.time_left()
         };
-        AttemptBudget { deadline, turn }
+        let left = |until: Instant| until.saturating_duration_since(Instant::now());
+        let pending = self.pending_until.map_or(Duration::ZERO, left);
+        AttemptBudget {
+            deadline,
+            turn,
+            pending,
+        }
+    }
+
+    /// Records an attempt that the node or its storage has received, but not answered.
+    pub(crate) fn unanswered(&mut self) {
+        self.pending_until = Some(Instant::now() + scaled(LONGEST_PENDING));
     }
 
     /// Records a node's report that its storage has failed.
     pub(crate) fn storage_failed(&mut self, failure: StorageFailure) {
         self.has_storage_failed = true;
+
+        // No node gives up on a silent storage sooner.
+        if failure.waited >= SHORTEST_DEADLINE {
+            self.unanswered();
+        }
 
         // The storage gets one retry, which only a node in the first turn leaves to the gateway. A report without a pause
         // means that the failure should not be retried.
@@ -138,6 +158,17 @@ mod tests {
         assert_eq!(share.deadline.as_secs(), 13);
         deadline.storage_failed(failure(0, Some(0)));
         assert!(!deadline.allows_retry());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_attempts_learn_how_long_a_hung_one_is_pending() {
+        let mut deadline = CallDeadline::default();
+        deadline.storage_failed(failure(0, Some(0)));
+        assert_eq!(deadline.share(true).pending, Duration::ZERO);
+
+        deadline.storage_failed(failure(10, Some(0)));
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(deadline.share(true).pending.as_secs(), 40);
     }
 
     #[test]

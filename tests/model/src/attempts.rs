@@ -105,13 +105,6 @@ impl<T: Clone + Ord, I: Clone + Ord> Attempts<T, I> {
         }
     }
 
-    /// Adds an attempt without an answer that can take effect only within this span.
-    pub fn add_unanswered(&mut self, change: Change<T, I>, span: Span) {
-        let number = self.begin(change, span.began);
-        self.end(number, false, span.ended);
-        self.all[number].span = span;
-    }
-
     /// Takes note of a time without faults: a change that had failed before it has no effect after it.
     pub fn settle(&mut self, quiet: Span) {
         for attempt in &mut self.all {

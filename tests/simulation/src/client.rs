@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderMap, Method, Request};
+use roadstead_seeded::chance;
 use tokio::time::timeout;
 
 use crate::counts::count;
@@ -48,8 +49,6 @@ struct Answer {
     status: u16,
     /// The connection broke, as it does when the network loses the request or its answer.
     is_reset: bool,
-    /// A gateway or a relay has sent this change of a manifest to a second node.
-    was_repeated: bool,
     headers: HeaderMap,
     body: Bytes,
 }
@@ -105,13 +104,27 @@ impl<'a> Client<'a> {
         let [.., announced] = &image.parts[..] else {
             return;
         };
-        let path = format!(
-            "/v2/{}/blobs/uploads/?digest={}",
-            image.repository, announced.digest
-        );
-        let content = announced.content.iter().map(|byte| !byte).collect();
+        let mut content: Bytes = announced.content.iter().map(|byte| !byte).collect();
+        let uploads = format!("/v2/{}/blobs/uploads/", image.repository);
 
-        let answer = self.send(Method::POST, &path, push::BYTES, content).await;
+        let answer = if chance::one_in(3) {
+            let path = format!("{uploads}?digest={}", announced.digest);
+            self.send(Method::POST, &path, push::BYTES, content).await
+        } else {
+            let mut opened = self.ask(Method::POST, &uploads).await;
+            if opened.status == 202 && chance::one_in(2) {
+                let chunk = content.split_to(content.len() / 2);
+                let location = push::location(&opened);
+                opened = self
+                    .send(Method::PATCH, &location, push::BYTES, chunk)
+                    .await;
+            }
+            if opened.status != 202 {
+                return;
+            }
+            let path = format!("{}&digest={}", push::location(&opened), announced.digest);
+            self.send(Method::PUT, &path, push::BYTES, content).await
+        };
         answer.note("upload wrong bytes", image);
         if answer.status == 201 {
             self.site.violated(
@@ -200,7 +213,7 @@ impl<'a> Client<'a> {
             .model
             .borrow_mut()
             .attempts
-            .begin(change.clone(), clock::now());
+            .begin(change, clock::now());
         let answer = request.await;
         let is_acknowledged = matches!(answer.status, 201 | 202);
         self.site
@@ -208,12 +221,6 @@ impl<'a> Client<'a> {
             .borrow_mut()
             .attempts
             .end(attempt, is_acknowledged, clock::now());
-        if answer.was_repeated {
-            self.site
-                .model
-                .borrow_mut()
-                .add_first_attempt(change, answer.span);
-        }
         answer
     }
 
@@ -228,7 +235,6 @@ impl<'a> Client<'a> {
             span: Span::at(clock::now()),
             status: 0,
             is_reset: false,
-            was_repeated: false,
             headers: HeaderMap::new(),
             body: Bytes::new(),
         };
@@ -264,7 +270,6 @@ impl<'a> Client<'a> {
         }
         answer.from = node.to_string();
         answer.span.ended = clock::now();
-        answer.was_repeated = network::was_repeated(&method, path, answer.span.began);
 
         let error = if answer.status >= 400 {
             &answer.body[..]

@@ -36,6 +36,13 @@ fn check_images(site: &Site) {
             .as_ref()
             .filter(|image| has_link(storage, image, &image.top));
         site.check_tag("the storage", &tag, served.map(|image| image.id), now);
+        if let Some(image) = &found
+            && served.is_none()
+            && !model.may_leave_tag(&tag, image.id)
+        {
+            let problem = format_args!("{tag} has outlasted the deletion of {}", image.id);
+            site.violated(image.id, problem);
+        }
         tagged.extend(found.map(|image| image.id));
     }
 

@@ -17,14 +17,11 @@ use roadstead_model::{Attempts, Outcome};
 pub(crate) use roadstead_model::{Periods, Span};
 
 use crate::image::{Image, ImageId, Repository, Tag};
-use crate::settings::{SetUp, Settings};
+use crate::settings::Settings;
 use crate::world::clock::Time;
 
 /// A bucket's times have whole seconds, and so have some records.
 const PRECISION: Duration = Duration::from_secs(3);
-
-/// A lease, and then the signature of a request.
-const FIRST_ATTEMPT_LASTS: Duration = Duration::from_secs(30);
 
 pub(crate) type Change = roadstead_model::Change<Tag, ImageId>;
 pub(crate) type Attempt = roadstead_model::Attempt<Tag, ImageId>;
@@ -98,15 +95,6 @@ impl Model {
         self.fast_clocks.end_all(now);
         if seconds > 60 {
             self.fast_clocks.begin(now);
-        }
-    }
-
-    /// Takes note of a change that a gateway or a relay has repeated. A bucket may still carry out its first attempt.
-    pub(crate) fn add_first_attempt(&mut self, change: Change, request: Span) {
-        if self.settings.set_up == SetUp::ClusterBucket && self.faults.overlap(request) {
-            let ended = request.ended + FIRST_ATTEMPT_LASTS;
-            self.attempts
-                .add_unanswered(change, Span { ended, ..request });
         }
     }
 

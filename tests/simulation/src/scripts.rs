@@ -22,6 +22,8 @@ const PAUSE: Duration = Duration::from_secs(15);
 /// Each draws its changes, its request and its delay.
 const OVERTAKINGS: usize = 8;
 
+const SHORT_WINDOW: Duration = Duration::from_secs(1);
+
 /// After the end of a fault, a request that is still under way takes effect or expires.
 const LANDS_WITHIN: Duration = Duration::from_secs(2);
 
@@ -45,6 +47,10 @@ pub(crate) enum Script {
     ReplacedNodes,
     /// A tag moves during the deletion of its image, in a bucket that ignores the condition of a removal
     IgnoredCondition,
+    /// A node dies in a change, a gateway repeats it, and a client undoes it before the first attempt reaches the bucket
+    RepeatedChanges,
+    /// A directory holds up the writes of pushes, and takes the test writes of the status
+    SlowDirectory,
     /// Several changes are held up and overtaken, one after the other
     Overtaking,
 }
@@ -55,6 +61,10 @@ impl Script {
         match self {
             Self::EarlyPurge | Self::FormerCollector | Self::SlowPush | Self::IgnoredCondition => {}
             Self::MissingMount => settings.nodes = 1,
+            Self::RepeatedChanges => settings.features.push(Feature::Gateway),
+            Self::SlowDirectory => {
+                return Settings::smallest(set_up.unwrap_or(SetUp::SingleDirectory));
+            }
             Self::ReadOnlyPull => settings.has_read_only_node = true,
             Self::ReplacedNodes => {
                 (settings.are_defaults, settings.gc.interval) =
@@ -90,6 +100,10 @@ impl Script {
                     .ignores_delete_conditions = true;
                 Box::pin(overtaking(&site, &[Interleaving::move_during_deletion()])).await;
             }
+            Self::RepeatedChanges => {
+                Box::pin(overtaking(&site, &Interleaving::of_repeated_changes())).await;
+            }
+            Self::SlowDirectory => Box::pin(slow_directory(&site)).await,
             Self::Overtaking => Box::pin(overtaking(&site, &interleavings)).await,
         }
     }
@@ -153,6 +167,16 @@ async fn deaf_node(site: &Site) {
     }
 }
 
+async fn slow_directory(site: &Site) {
+    let traffic = &site.cluster.storage.traffic;
+    let slowness = async |lasts| {
+        traffic.lock().faults.held_up = vec![Moment("put", "/repositories/")];
+        site.during(|model| &mut model.faults, sleep(lasts)).await;
+        traffic.lock().faults.held_up.clear();
+    };
+    Box::pin(status::drill(site, slowness)).await;
+}
+
 /// The smallest set-up, with only those settings that add a guard or a fence.
 fn overtaking_settings(set_up: Option<SetUp>) -> Settings {
     let drawn = one_of(&[SetUp::draw(), SetUp::ClusterBucket, SetUp::ClusterDirectory]);
@@ -160,12 +184,16 @@ fn overtaking_settings(set_up: Option<SetUp>) -> Settings {
     settings
         .features
         .extend(chance::one_in(2).then_some(Feature::Gateway));
-    if chance::one_in(2) {
+    if chance::one_in(3) {
         return settings;
     }
 
     settings.are_defaults = false;
     settings.features.push(Feature::Immutable);
+    // Otherwise the protection of running pushes would hide a missing guard.
+    if !chance::one_in(3) {
+        (settings.gc.window, settings.gc.grace) = (SHORT_WINDOW, SHORT_WINDOW);
+    }
     settings.caches_descriptors = !chance::one_in(3);
     settings.undo = chance::one_in(4).then_some(settings.pace);
     settings.retention = chance::one_in(2).then_some(Retention {

@@ -83,6 +83,19 @@ fn a_node_that_loses_its_lease_in_a_deletion_removes_no_later_push() {
 }
 
 #[test]
+fn the_first_attempt_of_a_repeated_change_undoes_no_later_one() {
+    let printed = simulate(&["--seed=0", "--script=repeated-changes", "--counts"]);
+    for outcome in [
+        "Move is held",
+        "Tag is held",
+        "DeleteTag is held",
+        "the gateway retries",
+    ] {
+        assert!(printed.contains(outcome), "{printed}");
+    }
+}
+
+#[test]
 fn webhooks_mirrors_and_second_sites_keep_their_promises() {
     let printed = simulate(&[
         "--first=1",
@@ -218,6 +231,15 @@ fn the_status_forgets_a_failed_count_of_the_quotas() {
 }
 
 #[test]
+fn the_status_names_a_directory_that_holds_up_only_the_writes_of_pushes() {
+    let printed = simulate(&["--seed=0", "--script=slow-directory", "--counts"]);
+    assert!(
+        printed.contains("most pushes fail during a drill"),
+        "{printed}"
+    );
+}
+
+#[test]
 fn pushes_work_or_the_status_objects_while_a_node_hears_nothing_from_a_member() {
     follow("deaf-node");
 }
@@ -280,16 +302,16 @@ fn pushes_and_pulls_stay_within_their_round_trips_and_raft_entries() {
 
     for (meaning, most) in [
         ("round trips of a push", 12.0),
-        ("requests of a push", 32.0),
+        ("requests of a push", 33.0),
         ("Raft entries of a push", 7.0),
         ("round trips of a cold pull", 6.0),
         ("requests of a cold pull", 16.0),
         ("round trips of a warm pull", 1.0),
         ("requests of a warm pull", 1.0),
         ("round trips of a tag move", 3.0),
-        ("requests of a tag move", 17.0),
+        ("requests of a tag move", 18.0),
         ("round trips of a tag move with undo", 5.0),
-        ("requests of a tag move with undo", 19.0),
+        ("requests of a tag move with undo", 20.0),
     ] {
         let figure = printed.lines().find_map(|line| line.strip_suffix(meaning));
         let figure: f64 = figure.unwrap().trim().parse().unwrap();

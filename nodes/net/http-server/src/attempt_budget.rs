@@ -1,6 +1,7 @@
 //! The headers in which a gateway and a node share the deadline and the retry of a request.
 //!
-//! They need no signature: a budget can only be smaller than that of a request without one.
+//! They need no signature: a budget can only be smaller than that of a request without one, and only a client that may change a
+//! repository can delay its other changes.
 
 use std::time::Duration;
 
@@ -16,6 +17,10 @@ pub const STORAGE_FAILURE: HeaderName = HeaderName::from_static("roadstead-stora
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(25);
 /// A shorter deadline would let a client cut off its requests to a working store.
 pub const SHORTEST_DEADLINE: Duration = Duration::from_secs(3);
+
+/// How long an attempt that a gateway has given up may still take effect. Its node may go on until its deadline, and a bucket accepts
+/// a signed request for another 30 s.
+pub const LONGEST_PENDING: Duration = Duration::from_secs(45);
 
 /// The place of an attempt among those that may reach the storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +38,8 @@ pub enum AttemptTurn {
 pub struct AttemptBudget {
     pub deadline: Duration,
     pub turn: AttemptTurn,
+    /// For how long an earlier attempt may still take effect.
+    pub pending: Duration,
 }
 
 /// Nearly all requests have one of these, which are neither formatted nor parsed.
@@ -52,12 +59,14 @@ impl AttemptBudget {
     pub const FIRST: Self = Self {
         deadline: Duration::from_secs(15),
         turn: AttemptTurn::First,
+        pending: Duration::ZERO,
     };
 
     /// The budget of a request that names none.
     pub const WHOLE: Self = Self {
         deadline: REQUEST_DEADLINE,
         turn: AttemptTurn::Only,
+        pending: Duration::ZERO,
     };
 
     pub fn read(headers: &HeaderMap) -> Option<Self> {
@@ -73,7 +82,14 @@ impl AttemptBudget {
             _unknown => return None,
         };
         let deadline = duration(text, "deadline")?.clamp(SHORTEST_DEADLINE, REQUEST_DEADLINE);
-        Some(Self { deadline, turn })
+        let pending = duration(text, "pending")
+            .unwrap_or_default()
+            .min(LONGEST_PENDING);
+        Some(Self {
+            deadline,
+            turn,
+            pending,
+        })
     }
 
     pub fn write(self, headers: &mut HeaderMap) {
@@ -86,7 +102,11 @@ impl AttemptBudget {
             AttemptTurn::First => "first",
             AttemptTurn::Second => "second",
         };
-        let text = format!("deadline={}, turn={turn}", millis(self.deadline));
+        let deadline = millis(self.deadline);
+        let text = match millis(self.pending) {
+            0 => format!("deadline={deadline}, turn={turn}"),
+            pending => format!("deadline={deadline}, turn={turn}, pending={pending}"),
+        };
         insert(headers, ATTEMPT_BUDGET, text);
     }
 }
@@ -154,6 +174,7 @@ mod tests {
         let budget = AttemptBudget {
             deadline: Duration::from_secs(15),
             turn: AttemptTurn::First,
+            pending: Duration::ZERO,
         };
         let failure = StorageFailure {
             waited: Duration::from_millis(12),
@@ -166,6 +187,19 @@ mod tests {
         assert_eq!(headers["roadstead-storage-failure"], "waited=12, pause=250");
         assert_eq!(AttemptBudget::read(&headers), Some(budget));
         assert_eq!(StorageFailure::read(&headers), Some(failure));
+    }
+
+    #[test]
+    fn a_pending_attempt_is_named_and_limited() {
+        let mut budget = AttemptBudget::WHOLE;
+        budget.pending = Duration::from_hours(1);
+        let mut headers = HeaderMap::new();
+        budget.write(&mut headers);
+
+        let written = "deadline=25000, turn=only, pending=3600000";
+        assert_eq!(headers["roadstead-budget"], written);
+        let read = AttemptBudget::read(&headers).unwrap();
+        assert_eq!(read.pending, LONGEST_PENDING);
     }
 
     #[test]

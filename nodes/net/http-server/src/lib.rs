@@ -24,8 +24,8 @@ pub use accept::{
 };
 pub use acme_challenge::acme_challenge_router;
 pub use attempt_budget::{
-    ATTEMPT_BUDGET, AttemptBudget, AttemptTurn, REQUEST_DEADLINE, SHORTEST_DEADLINE,
-    STORAGE_FAILURE, StorageFailure,
+    ATTEMPT_BUDGET, AttemptBudget, AttemptTurn, LONGEST_PENDING, REQUEST_DEADLINE,
+    SHORTEST_DEADLINE, STORAGE_FAILURE, StorageFailure,
 };
 pub use axum::Router;
 pub use client_origin::{

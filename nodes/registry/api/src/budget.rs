@@ -43,7 +43,7 @@ pub(crate) async fn within_deadline(
     handler: Pin<&mut impl Future<Output = Response<Body>>>,
 ) -> Response<Body> {
     let of_gateway = AttemptBudget::read(&request.headers);
-    let AttemptBudget { deadline, turn } = of_gateway.unwrap_or(AttemptBudget::WHOLE);
+    let AttemptBudget { deadline, turn, .. } = of_gateway.unwrap_or(AttemptBudget::WHOLE);
     let options = BudgetOptions {
         limit: deadline,
         has_retry: turn == AttemptTurn::Only,

@@ -1,6 +1,7 @@
 //! `/v2/<name>/manifests/<reference>`.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
@@ -9,11 +10,13 @@ use roadstead_content::{
     Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, StoredManifest,
     refuse_abandoned,
 };
+use roadstead_http_server::AttemptBudget;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage_driver::OpenFile;
+use tokio::time::Instant;
 
 use crate::accept::{Substitute, substitute_for};
 use crate::error::{ErrorResponse, HandlerResult};
@@ -73,17 +76,31 @@ async fn delete(
 ) -> HandlerResult {
     let content = &api.registry.content;
     let origin = &request.origin(Cause::Deletion);
-    refuse_abandoned(&content.backend, origin.client.as_ref()).await?;
+    let tags = &content.tags;
+    let first_attempt_expires = Instant::now() + pending_attempt(request);
+    tags.admit_deletion(name, origin.client.as_ref()).await?;
 
-    match reference {
-        Reference::Digest(digest) => {
-            content.manifests.delete(name, digest, origin).await?;
-        }
-        Reference::Tag(tag) => {
-            content.tags.delete(name, tag, None, origin).await?;
-        }
+    let deleted = match reference {
+        Reference::Digest(digest) => content
+            .manifests
+            .delete(name, digest, origin)
+            .await
+            .map(drop),
+        Reference::Tag(tag) => tags.delete(name, tag, None, origin).await.map(drop),
+    };
+
+    // A gateway turns the 404 of a repeated deletion into a success.
+    if let Ok(()) | Err(RegistryError::ManifestUnknown { .. }) = deleted {
+        tags.outwait_first_attempt(name, first_attempt_expires)
+            .await;
     }
+    deleted?;
     Ok(empty(StatusCode::ACCEPTED))
+}
+
+/// For how long an attempt of this request at another node may still take effect.
+fn pending_attempt(request: &ApiRequest) -> Duration {
+    AttemptBudget::read(&request.headers).map_or(Duration::ZERO, |budget| budget.pending)
 }
 
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
@@ -268,6 +285,8 @@ async fn put(
         bytes,
     };
     let pushed = store_manifest(api, request, push, &all_tags).await?;
+    let service = &api.registry.content.tags;
+    Box::pin(service.record_repetition(name, pending_attempt(request))).await?;
 
     let mut response = location::created(request, name, "manifests", &pushed.digest);
     if let Some(subject) = pushed.subject {

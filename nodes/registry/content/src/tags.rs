@@ -5,6 +5,7 @@ pub(crate) mod immutable;
 pub(crate) mod moves;
 pub(crate) mod removal_fence;
 mod repair;
+pub(crate) mod repetitions;
 mod restorable;
 pub(crate) mod writer;
 

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_oci::Digest;
+use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{
-    Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
+    CallStats, Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
 };
 use roadstead_util::{PendingWrite, PendingWrites};
 use tokio::sync::Notify;
@@ -27,6 +28,9 @@ const RETRIED_WITHIN: Duration = Duration::from_mins(10);
 /// space has grown. Until then it counts as full.
 const TEST_ROOM_AFTER: Duration = Duration::from_mins(1);
 const ROOM_FOR_A_LAYER: usize = 1 << 20;
+
+/// A bucket's driver gives up on a request after this time. A directory has no timeouts, so a write that takes as long counts as one.
+const SLOW_WRITE: Duration = Duration::from_secs(10);
 
 /// Why the storage takes no push. Pulls work, so the node stays in service.
 #[derive(Debug, Clone)]
@@ -194,6 +198,18 @@ struct RefusalWatch(Arc<WriteRefusals>);
 impl Interceptor for RefusalWatch {
     fn link_at_hand(&self, driver: &dyn Driver, link: &StorePath) -> Option<Digest> {
         driver.link_at_hand(link)
+    }
+
+    async fn after(&self, call: &DriverCall<'_>, stats: &CallStats) {
+        // The time of `Publish` grows with the layer.
+        if stats.took >= SLOW_WRITE
+            && stores_content(call.operation)
+            && call.operation != Operation::Publish
+            && let Some(budget) = RequestBudget::current()
+            && budget.timed_out_at().is_none()
+        {
+            budget.timed_out();
+        }
     }
 
     fn ended(&self, call: &DriverCall<'_>, result: Result<(), &StoreError>) {

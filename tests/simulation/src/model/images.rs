@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Attempt, Model, Pull, Span};
-use crate::image::{Blob, ImageId, Repository};
+use super::{Attempt, Model, Outcome, Pull, Span};
+use crate::image::{Blob, ImageId, Repository, Tag};
 use crate::settings::Feature;
 use crate::world::clock::Time;
 
@@ -123,6 +123,15 @@ impl Model {
         self.attempts
             .pushes_of(&image)
             .all(|push| self.attempts.is_deleted_between(&image, push.span, read))
+    }
+
+    /// Whether the tag may still lead to its deleted image. That takes a request that has not ended well.
+    pub(crate) fn may_leave_tag(&self, tag: &Tag, image: ImageId) -> bool {
+        let mut changes = self
+            .attempts
+            .changes_of(tag)
+            .chain(self.attempts.deletions_of(&image));
+        changes.any(|change| change.outcome != Outcome::Acknowledged)
     }
 
     pub(crate) fn was_ever_deleted(&self, image: ImageId) -> bool {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_replication::{Peer, verify};
+use roadstead_seeded::chance;
 use tokio::time::sleep;
 
 use super::push_new;
@@ -13,6 +14,7 @@ use crate::image::{Repository, Tag};
 use crate::inspection;
 use crate::settings::Feature;
 use crate::site::Site;
+use crate::storage::traffic::Moment;
 use crate::world::trace;
 
 /// The longest pause between two requests to a peer that has failed, and the usual lag.
@@ -52,20 +54,29 @@ pub(crate) fn links(site: &Site) -> Vec<Link<'_>> {
     ]
 }
 
-/// Each site has to get what was pushed at the other one during an outage, without a full comparison.
+/// Each site has to get a tag that has moved at the other one during an outage, without a full comparison.
 pub(crate) async fn drill(site: &Site) {
-    let routes = routes_to_remote(&site.cluster);
     for link in links(site) {
         let tag = Tag::new(link.repository, "during-outage");
-        trace::event(format_args!(
-            "for {OUTAGE:?}: the sites are cut off from each other"
-        ));
-        let outage = site.during(|model| &mut model.faults, cut(&routes, OUTAGE));
-        let ((), pushed) = tokio::join!(outage, push_new(link.origin, &tag));
-
         let has_arrived = || inspection::is_copied(link, &tag);
+        push_new(link.origin, &tag).await;
+        wait_until(CATCHES_UP_WITHIN, has_arrived).await;
+
+        let moving = async {
+            let pushed = push_new(link.origin, &tag).await;
+            if differences(link).await.is_none() && !has_arrived() {
+                let problem = format!("`replication verify` succeeds, although {tag} has moved");
+                trace::violated(&[tag.to_string()], problem);
+            }
+            pushed
+        };
+        let ((), pushed) = tokio::join!(Box::pin(interrupt(site, link)), Box::pin(moving));
+
         if pushed.is_none() {
-            trace::violated(&[tag.to_string()], "a push fails while the peer is cut off");
+            trace::violated(
+                &[tag.to_string()],
+                "a push fails while its copy cannot be made",
+            );
         } else if wait_until(CATCHES_UP_WITHIN, has_arrived).await {
             count("replication: catches up after an outage");
         } else {
@@ -74,6 +85,29 @@ pub(crate) async fn drill(site: &Site) {
             trace::violated(&[tag.to_string()], problem);
         }
     }
+}
+
+/// Either no change arrives, or the copy fails.
+async fn interrupt(site: &Site, link: Link<'_>) {
+    if chance::one_in(2) {
+        trace::event(format_args!(
+            "for {OUTAGE:?}: the sites are cut off from each other"
+        ));
+        let routes = routes_to_remote(&site.cluster);
+        return site
+            .during(|model| &mut model.faults, cut(&routes, OUTAGE))
+            .await;
+    }
+
+    trace::event(format_args!(
+        "for {OUTAGE:?}: the storage of the copy refuses manifests"
+    ));
+    let traffic = &link.copy.cluster.storage.traffic;
+    traffic.lock().faults.refused = vec![Moment("put", "/revisions/")];
+    link.copy
+        .during(|model| &mut model.faults, sleep(OUTAGE))
+        .await;
+    traffic.lock().faults.refused.clear();
 }
 
 /// Call it after the last fault and the last push: `replication verify` has to succeed at both sites, and to be right.

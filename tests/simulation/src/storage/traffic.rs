@@ -11,6 +11,9 @@ use crate::world::{Address, clock, host, trace};
 
 pub(crate) type SharedTraffic = Arc<Mutex<Traffic>>;
 
+/// Longer than a client's patience.
+const HOLD_UP: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub(crate) faults: StorageFaults,
@@ -64,6 +67,8 @@ pub(crate) struct StorageFaults {
     pub(crate) percent_failing: u64,
     /// These requests get an error, too.
     pub(crate) refused: Vec<Moment>,
+    /// These requests take [`HOLD_UP`].
+    pub(crate) held_up: Vec<Moment>,
     pub(crate) is_full: bool,
 }
 
@@ -214,6 +219,9 @@ impl Traffic {
             return stall.time;
         }
 
+        if self.faults.held_up.iter().any(|moment| moment.is(request)) {
+            return HOLD_UP;
+        }
         if !request.is_read() && chance::percent(self.faults.percent_late) {
             return chance::millis(0..40_000);
         }

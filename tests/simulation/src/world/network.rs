@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Request, Response};
 use http_body_util::Collected;
 use roadstead_seeded::chance;
 use tokio::sync::{mpsc, oneshot};
@@ -86,8 +86,6 @@ struct Network {
     scheduled: u64,
     ports: BTreeMap<Address, mpsc::UnboundedSender<Incoming>>,
     faults: NetworkFaults,
-    /// The changes of manifests that were sent to nodes.
-    manifest_changes: Vec<(Time, Method, String)>,
 }
 
 thread_local! {
@@ -118,12 +116,6 @@ pub(super) fn any_listening_node() -> Option<Address> {
 
 /// Sends a request to a host's port.
 pub(crate) async fn request(route: Route, request: Request<Bytes>) -> io::Result<Answer> {
-    let path = request.uri().path();
-    if route.to.is_node() && !request.method().is_safe() && path.contains("/manifests/") {
-        let change = (clock::now(), request.method().clone(), path.to_owned());
-        NETWORK.with_borrow_mut(|network| network.manifest_changes.push(change));
-    }
-
     call_port(route, move |port, reply| {
         let arrived = clock::now();
         drop(port.send(Incoming {
@@ -133,21 +125,6 @@ pub(crate) async fn request(route: Route, request: Request<Bytes>) -> io::Result
         }));
     })
     .await
-}
-
-/// Whether nodes were sent this change of a manifest more than once, as by a gateway.
-pub(crate) fn was_repeated(method: &Method, path: &str, since: Time) -> bool {
-    NETWORK.with_borrow(|network| {
-        let recent = network
-            .manifest_changes
-            .iter()
-            .rev()
-            .take_while(|(at, ..)| *at >= since);
-        recent
-            .filter(|(_, sent, to)| sent == method && to == path)
-            .count()
-            > 1
-    })
 }
 
 /// The kernel accepts a connection also for a paused process.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_api::error;
-use roadstead_content::{Cause, RegistryError, refuse_abandoned};
+use roadstead_content::{Cause, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
 use tokio::time::timeout;
@@ -179,10 +179,12 @@ async fn repository_question<'a>(
 /// removes it.
 async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag>) -> PageResult {
     let origin = visit.request.origin(Cause::WebDeletion);
-    refuse_abandoned(visit.backend(), origin.client.as_ref()).await?;
+    let service = &visit.content().tags;
+    service
+        .admit_deletion(&name, origin.client.as_ref())
+        .await?;
     let mut view = outcome(visit, name.clone());
     for SelectedTag { tag, digest } in tags {
-        let service = &visit.content().tags;
         match service.delete(&name, &tag, Some(&digest), &origin).await {
             Ok(true) => view.deleted.push(tag),
             Ok(false) => view.failed.push((tag, "points to another image by now")),

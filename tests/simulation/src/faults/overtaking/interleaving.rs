@@ -11,6 +11,8 @@ use crate::storage::traffic::Moment;
 /// these (40 s).
 const SECONDS_HELD: [u64; 9] = [2, 2, 2, 5, 13, 19, 19, 50, 90];
 
+const TAG_WRITE: Moment = Moment("put", "/current/link");
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Sends only the manifest of the image.
@@ -77,6 +79,18 @@ impl Interleaving {
     pub(crate) fn move_during_deletion() -> Self {
         Self::holding(Step::DeleteImage, Moment("delete", "/current/link"), 2)
             .after(0, &[Step::Move])
+    }
+
+    /// The request of a dead node lands after a gateway has repeated its change, and a client has undone that.
+    pub(crate) fn of_repeated_changes() -> Vec<Self> {
+        use Step::{DeleteTag, Move, Tag};
+        let killed_in = |step, moment| Self::holding(step, moment, 19).with(Trouble::Crash, 19);
+
+        vec![
+            killed_in(Move, TAG_WRITE).after(4, &[Tag]),
+            killed_in(Tag, TAG_WRITE).after(4, &[DeleteTag]),
+            killed_in(DeleteTag, Moment("delete", "/current/link")).after(14, &[Tag]),
+        ]
     }
 
     fn random() -> Self {
@@ -153,10 +167,44 @@ impl Interleaving {
 
 /// The moments for which the program has a guard or a fence.
 fn narrow_moments() -> Vec<Interleaving> {
+    let kinds = [
+        of_collections_and_leases(),
+        of_deletions(),
+        Interleaving::of_repeated_changes(),
+    ];
+    kinds.concat()
+}
+
+fn of_deletions() -> Vec<Interleaving> {
+    use Step::{AddTag, DeleteImage, Move, Pull, RunRetention, Tag};
+    use Trouble::{Isolation, Pause};
+    let hold = Interleaving::holding;
+    let link_removal = Moment("delete", "/revisions/");
+
+    vec![
+        // An image gets another tag after its deletion has listed the tags.
+        hold(DeleteImage, Moment("delete", "/tags/"), 2).after(0, &[AddTag]),
+        hold(DeleteImage, link_removal, 2).after(0, &[AddTag]),
+        hold(AddTag, TAG_WRITE, 2).after(0, &[DeleteImage]),
+        // Other nodes read an image whose removal is under way.
+        hold(DeleteImage, link_removal, 2).after(0, &[Pull]),
+        hold(DeleteImage, link_removal, 14)
+            .with(Isolation, 14)
+            .after(11, &[Pull]),
+        // A deletion loses its lease between its announcement and its removal.
+        hold(DeleteImage, Moment("list", "/revisions/"), 0)
+            .with(Pause, 70)
+            .after(65, &[Tag]),
+        // A tag moves between the plan of retention and its last look.
+        hold(RunRetention, Moment("head", "/current/link"), 4).after(2, &[Move]),
+    ]
+}
+
+fn of_collections_and_leases() -> Vec<Interleaving> {
     use Step::{BuildOn, Collect, DeleteImage, DeleteTag, Move, Pull, Push, RunRetention, Tag};
     use Trouble::{Crash, Isolation, Pause};
     let hold = Interleaving::holding;
-    let tag_write = Moment("put", "/current/link");
+    let tag_write = TAG_WRITE;
     let tag_removal = Moment("delete", "/tags/");
     let link_removal = Moment("delete", "/revisions/");
     let blob_removal = Moment("delete", "/blobs/");

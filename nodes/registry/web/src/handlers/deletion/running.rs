@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_admin::RestoreSelection;
 use roadstead_api::Api;
-use roadstead_content::{Cause, Origin, RegistryError, journal_time, refuse_abandoned};
+use roadstead_content::{Cause, Origin, RegistryError, journal_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_retention::RunningDeletion;
@@ -40,7 +40,8 @@ impl Deletion {
         target: DeletionTarget,
     ) -> Result<Self, RegistryError> {
         let origin = visit.request.origin(Cause::WebDeletion);
-        refuse_abandoned(visit.backend(), origin.client.as_ref()).await?;
+        let tags = &visit.content().tags;
+        tags.admit_deletion(&name, origin.client.as_ref()).await?;
         let announced = visit.api.registry.retention.begin_deletion(&name).await;
 
         Ok(Self {
