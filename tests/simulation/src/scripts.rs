@@ -207,11 +207,12 @@ fn overtaking_settings(set_up: Option<SetUp>) -> Settings {
 
 async fn overtaking(site: &Site, interleavings: &[Interleaving]) {
     for interleaving in interleavings {
-        site.during(
-            |model| &mut model.faults,
-            Box::pin(overtake(site, interleaving)),
-        )
-        .await;
+        let overtaking = Box::pin(overtake(site, interleaving));
+        if interleaving.is_fault() {
+            site.during(|model| &mut model.faults, overtaking).await;
+        } else {
+            overtaking.await;
+        }
         sleep(LANDS_WITHIN).await;
         inspection::check(site);
         check_service(site).await;

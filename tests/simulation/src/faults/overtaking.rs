@@ -21,12 +21,14 @@ use crate::site::Site;
 use crate::world::network::Route;
 use crate::world::{Address, trace};
 pub(crate) use interleaving::Interleaving;
-use interleaving::{Step, Trouble};
+use interleaving::{SHORT_HOLD, Step, Trouble};
 
 /// A collection may wait for the held node's lease and requests.
 const STEP_WITHIN: Duration = Duration::from_secs(100);
 
 const READ_WITHIN: Duration = Duration::from_millis(200);
+
+const JOINS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The objects that the changes compete for.
 struct Scene<'a> {
@@ -39,8 +41,17 @@ struct Scene<'a> {
 
 pub(crate) async fn overtake(site: &Site, interleaving: &Interleaving) {
     let scene = Scene::prepare(site, interleaving.held).await;
+    if !interleaving.held.needs_garbage() {
+        scene.pull_at_nodes().await;
+    }
     Box::pin(scene.overtake(interleaving)).await;
     scene.pull_at_nodes().await;
+
+    // A node trusts its cache again only with a new lease.
+    if interleaving.trouble.is_some() {
+        sleep(JOINS_WITHIN).await;
+        scene.pull_at_nodes().await;
+    }
 }
 
 impl<'a> Scene<'a> {
@@ -61,7 +72,7 @@ impl<'a> Scene<'a> {
         let tag = draw_tag(settings, &image, held);
         let push = |image: &Rc<Image>, tag| Push::new(Rc::clone(image), tag, true, 1);
         push(&image, Some(tag.clone())).finish(client).await;
-        if matches!(held, Step::Tag | Step::BuildOn | Step::Collect) {
+        if held.needs_garbage() {
             client.delete_tag(&tag).await;
         }
 
@@ -115,6 +126,9 @@ impl<'a> Scene<'a> {
             let troubling = async {
                 if let Some((trouble, lasts)) = trouble {
                     count(&format!("fault: {trouble:?} of a node in a change"));
+                    if !interleaving.lag.is_zero() {
+                        sleep(interleaving.lag).await;
+                    }
                     trouble.hit(site, node, lasts).await;
                 }
             };
@@ -142,6 +156,10 @@ impl<'a> Scene<'a> {
         let client = Client::of_node(self.site, node.unwrap_or(held_node)).with_patience(60);
 
         sleep(interleaving.wait).await;
+        let traffic = &cluster.storage.traffic;
+        let hold = |moment| traffic.lock().stall(moment, 0, SHORT_HOLD * 2);
+        let _stall = interleaving.also_held.map(hold);
+
         for step in &interleaving.overtaking {
             self.take(*step, client).await;
         }

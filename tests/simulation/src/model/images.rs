@@ -125,13 +125,17 @@ impl Model {
             .all(|push| self.attempts.is_deleted_between(&image, push.span, read))
     }
 
-    /// Whether the tag may still lead to its deleted image. That takes a request that has not ended well.
+    /// Whether the tag may still lead to its deleted image. That takes a request that has failed, or was interrupted and repeated.
     pub(crate) fn may_leave_tag(&self, tag: &Tag, image: ImageId) -> bool {
         let mut changes = self
             .attempts
             .changes_of(tag)
             .chain(self.attempts.deletions_of(&image));
-        changes.any(|change| change.outcome != Outcome::Acknowledged)
+        changes.any(|change| {
+            change.outcome != Outcome::Acknowledged
+                || self.faults.overlap(change.span)
+                || self.restarts.overlap(change.span)
+        })
     }
 
     pub(crate) fn was_ever_deleted(&self, image: ImageId) -> bool {

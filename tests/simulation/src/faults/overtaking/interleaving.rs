@@ -11,6 +11,9 @@ use crate::storage::traffic::Moment;
 /// these (40 s).
 const SECONDS_HELD: [u64; 9] = [2, 2, 2, 5, 13, 19, 19, 50, 90];
 
+/// No timeout of the program is that short.
+pub(super) const SHORT_HOLD: Duration = Duration::from_secs(2);
+
 const TAG_WRITE: Moment = Moment("put", "/current/link");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +36,13 @@ pub(super) enum Step {
     Pull,
 }
 
+impl Step {
+    /// Whether the image should have no tag and no pull before this step.
+    pub(super) fn needs_garbage(self) -> bool {
+        matches!(self, Self::Tag | Self::BuildOn | Self::Collect)
+    }
+}
+
 /// What happens to the node of the held change.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Trouble {
@@ -51,6 +61,10 @@ pub(crate) struct Interleaving {
     /// Of that request.
     pub(super) delay: Duration,
     pub(super) trouble: Option<(Trouble, Duration)>,
+    /// The trouble begins this long after the request, and so meets the node in one of its next steps.
+    pub(super) lag: Duration,
+    /// This request of the other steps is held up, too, for twice a short hold.
+    pub(super) also_held: Option<Moment>,
     /// The other steps begin this long after the request.
     pub(super) wait: Duration,
     pub(super) overtaking: Vec<Step>,
@@ -73,6 +87,11 @@ impl Interleaving {
                 return drawn;
             }
         }
+    }
+
+    /// A request that takes a few seconds excuses nothing.
+    pub(crate) fn is_fault(&self) -> bool {
+        self.trouble.is_some() || self.delay > SHORT_HOLD
     }
 
     /// A tag moves after the deletion of its image has compared it.
@@ -125,6 +144,8 @@ impl Interleaving {
             skipped,
             delay,
             trouble: trouble.map(|trouble| (trouble, lasts)),
+            lag: one_of(&[Duration::ZERO, chance::millis(0..20)]),
+            also_held: chance::one_in(4).then_some(TAG_WRITE),
             wait: one_of(&[
                 Duration::ZERO,
                 shortly_before_end * 2 / 3,
@@ -144,6 +165,8 @@ impl Interleaving {
             skipped: 0,
             delay: Duration::from_secs(seconds),
             trouble: None,
+            lag: Duration::ZERO,
+            also_held: None,
             wait: Duration::ZERO,
             overtaking: Vec::new(),
         }
@@ -152,6 +175,14 @@ impl Interleaving {
     fn with(self, trouble: Trouble, seconds: u64) -> Self {
         Self {
             trouble: Some((trouble, Duration::from_secs(seconds))),
+            ..self
+        }
+    }
+
+    /// The node has sent its next message to the members by then.
+    fn a_moment_later(self) -> Self {
+        Self {
+            lag: Duration::from_millis(2),
             ..self
         }
     }
@@ -176,25 +207,39 @@ fn narrow_moments() -> Vec<Interleaving> {
 }
 
 fn of_deletions() -> Vec<Interleaving> {
-    use Step::{AddTag, DeleteImage, Move, Pull, RunRetention, Tag};
-    use Trouble::{Isolation, Pause};
+    use Step::{AddTag, DeleteImage, DeleteTag, Move, Pull, RunRetention, Tag};
+    use Trouble::Pause;
     let hold = Interleaving::holding;
+    let tag_removal = Moment("delete", "/tags/");
     let link_removal = Moment("delete", "/revisions/");
 
     vec![
-        // An image gets another tag after its deletion has listed the tags.
-        hold(DeleteImage, Moment("delete", "/tags/"), 2).after(0, &[AddTag]),
+        // A tag of the image is written after its deletion has listed the tags.
+        hold(DeleteImage, tag_removal, 2).after(0, &[AddTag]),
+        hold(DeleteImage, tag_removal, 2).after(0, &[Move]),
         hold(DeleteImage, link_removal, 2).after(0, &[AddTag]),
+        Interleaving {
+            also_held: Some(TAG_WRITE),
+            ..hold(DeleteImage, link_removal, 2).after(0, &[AddTag])
+        },
         hold(AddTag, TAG_WRITE, 2).after(0, &[DeleteImage]),
-        // Other nodes read an image whose removal is under way.
-        hold(DeleteImage, link_removal, 2).after(0, &[Pull]),
-        hold(DeleteImage, link_removal, 14)
-            .with(Isolation, 14)
-            .after(11, &[Pull]),
-        // A deletion loses its lease between its announcement and its removal.
+        // A node caches an image during its removal, or misses the deletion.
+        hold(DeleteImage, link_removal, 19)
+            .with(Pause, 20)
+            .after(13, &[Pull]),
+        hold(Move, TAG_WRITE, 0)
+            .with(Pause, 15)
+            .after(0, &[DeleteImage]),
+        // A deletion loses its lease just before or after its last check.
         hold(DeleteImage, Moment("list", "/revisions/"), 0)
             .with(Pause, 70)
             .after(65, &[Tag]),
+        hold(DeleteImage, link_removal, 0)
+            .with(Pause, 70)
+            .a_moment_later()
+            .after(65, &[Tag]),
+        // A removal outlasts its signature.
+        hold(DeleteTag, tag_removal, 50).after(45, &[Tag]),
         // A tag moves between the plan of retention and its last look.
         hold(RunRetention, Moment("head", "/current/link"), 4).after(2, &[Move]),
     ]
@@ -255,15 +300,15 @@ fn of_collections_and_leases() -> Vec<Interleaving> {
             tag_removal,
             one_of(&[0, 21]),
         )
-        .with(Pause, 50)
-        .after(45, &[Tag]),
+        .with(Pause, 70)
+        .after(65, &[Tag]),
         hold(
             DeleteImage,
             one_of(&[Moment("head", "/revisions/"), link_removal]),
             0,
         )
-        .with(Pause, 50)
-        .after(45, &[Tag]),
+        .with(Pause, 70)
+        .after(65, &[Tag]),
         // Two clients create one tag, or a client moves a tag that retention is removing.
         hold(Tag, tag_write, 2).after(0, &[Move]),
         hold(RunRetention, Moment("put", "-notes-"), 2).after(0, &[Move]),
