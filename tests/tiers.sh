@@ -117,7 +117,8 @@ slow_cases() {
         verify::serving::all_nodes_on_a_bucket
         web::undo::undo_at_another_node_stops_the_deletion_of_images
     )
-    # The largest models, three quarters of the simulated group's seeds and its costliest planted faults, and variants of drivers.
+    # The largest models, three quarters of the simulated group's seeds and its costliest planted faults, the costs of a simulated
+    # cluster, and variants of drivers.
     local in_crates=(
         collection::tests::a_{collected_layer,manifest_of_a_deleted_index}_can_be_pushed_again
         collection::tests::a_condemned_index_can_be_tagged_again
@@ -127,6 +128,7 @@ slow_cases() {
         collection::tests::clients_may_disconnect_before_the_answer
         collection::tests::evicted_data_can_be_pushed_again
         collection::tests::the_model_detects_each_flaw
+        background_work_costs_no_more_with_more_nodes
         simulation::a_member_with_a_replaced_disk_is_detected
         simulation::invariants_hold_for_seeds_of_part_{2,3,4}
         simulation::removals_that_lose_the_quorum_are_detected

@@ -268,7 +268,8 @@ impl Workload {
                 .has(Feature::Sites)
                 .then_some(CopySource::Replication),
         );
-        let (source, tag) = (one_of(&sources), remote::moving_tag());
+        let source = one_of(&sources);
+        let tag = remote::moving_tag();
 
         let client = Client::behind_balancer(&self.site);
         join_all((0..chance::within(1..4)).map(|_machine| client.pull_copy(source, &tag))).await;

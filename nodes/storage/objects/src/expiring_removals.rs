@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::failure::optional;
 use crate::fence::{
-    EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, require, send_for_proof, unfit,
-    validity,
+    EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, require, send_expiring,
+    send_for_proof, unfit, validity,
 };
 use crate::hung_attempts::HungAttempts;
 use crate::{
@@ -83,7 +83,10 @@ async fn remove_keys(
             let signed = signed.map_err(Failure::writing)?;
             requests.push(async move {
                 let what = store.describe("delete", &key);
-                let sent = attempts.once(&what, store.send_signed(&key, signed));
+                let sent = attempts.once(
+                    &what,
+                    Box::pin(send_expiring(store, &key, signed, validity)),
+                );
                 (sent.await, key, attempts)
             });
         }
@@ -177,7 +180,8 @@ async fn remove_one(
         // After the signature, whose expiry fences a pause from here on.
         Failure::unless_held(is_held)?;
 
-        match hung.send(store, &mut attempts, &what, key, signed).await {
+        let sending = send_expiring(store, key, signed, validity);
+        match hung.send(&mut attempts, &what, sending).await {
             Err(failure) if may_retry(&failure) && failure.cause != FailureCause::Unsigned => {
                 let may_be_removed = failure.is_unanswered();
                 attempts.pause(failure).await?;

@@ -47,6 +47,8 @@ pub enum FailureCause {
     Unexplained,
     /// The request was not sent, since the lease of its sender has ended.
     Fenced,
+    /// The request was refused after its signature had expired, as when its sender was paused.
+    Late,
     Other,
 }
 

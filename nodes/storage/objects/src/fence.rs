@@ -25,6 +25,9 @@ pub const CLOCK_SKEW: Duration = Duration::from_secs(10);
 /// After this time, the store refuses every request signed before.
 pub const EXPIRY: Duration = LIFETIME.saturating_add(CLOCK_SKEW);
 
+/// A store's responses have whole seconds.
+const DATE_STEP: Duration = Duration::from_secs(1);
+
 /// The timeout of one signed request.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -87,6 +90,32 @@ pub fn is_required(service: &dyn ObjectService) -> bool {
     service.bucket().requires_fences.load(Ordering::SeqCst)
 }
 
+/// Sends one signed request. Each store words the refusal of an expired signature differently, so only the time tells it from a
+/// lack of permission.
+pub(crate) async fn send_expiring(
+    service: &dyn ObjectService,
+    key: &str,
+    request: SignedRequest,
+    validity: SignatureValidity,
+) -> Result<(), Failure> {
+    let sent = service.send_signed(key, request).await;
+
+    let expiry = validity.since + validity.lifetime;
+    let has_expired = service
+        .connection()
+        .time()
+        .is_some_and(|now| now + DATE_STEP >= expiry);
+    sent.map_err(|failure| {
+        if has_expired && failure.is_write_refusal() {
+            return Failure {
+                kind: io::ErrorKind::TimedOut,
+                ..failure.with_cause(FailureCause::Late)
+            };
+        }
+        failure
+    })
+}
+
 /// Writes one object if the condition holds, and only while the lease is held.
 pub(crate) async fn put_one(
     service: &dyn ObjectService,
@@ -105,8 +134,8 @@ pub(crate) async fn put_one(
         }
         let sent = match signed {
             Ok(signed) => {
-                hung.send(service, &mut attempts, &what, write.key, signed)
-                    .await
+                let sending = send_expiring(service, write.key, signed, validity);
+                hung.send(&mut attempts, &what, sending).await
             }
             Err(failure) => Err(failure),
         };

@@ -3,6 +3,7 @@
 //! By then, a client may have deleted what the request wrote, or pushed again what it removed. So such a request succeeds
 //! only when its hung attempts have expired.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use roadstead_storage_driver::budget::RequestBudget;
@@ -10,7 +11,7 @@ use roadstead_util::scaled;
 use tokio::time::{Instant, sleep};
 
 use crate::fence::EXPIRY;
-use crate::{Failure, ObjectService, SignedRequest, StoreAttempts};
+use crate::{Failure, StoreAttempts};
 
 /// The attempts of one signed write or removal that the store may still carry out.
 #[derive(Debug)]
@@ -40,14 +41,12 @@ impl HungAttempts {
     /// Makes one attempt, and remembers it if it hangs.
     pub(crate) async fn send(
         &mut self,
-        service: &dyn ObjectService,
         attempts: &mut StoreAttempts<'_>,
         what: &str,
-        key: &str,
-        request: SignedRequest,
+        sending: impl Future<Output = Result<(), Failure>> + Send,
     ) -> Result<(), Failure> {
         let sent_at = Instant::now();
-        let sent = attempts.once(what, service.send_signed(key, request)).await;
+        let sent = attempts.once(what, pin!(sending)).await;
 
         if let Err(failure) = &sent
             && (self.is_hung)(failure, sent_at.elapsed())

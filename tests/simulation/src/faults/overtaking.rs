@@ -189,6 +189,14 @@ impl<'a> Scene<'a> {
                     let tag = own_tag("built", &built);
                     Push::new(built, Some(tag), true, 1).finish(client).await;
                 }
+                Step::Upload => {
+                    let new = site
+                        .model
+                        .borrow_mut()
+                        .add_image(|id| Image::with_layers(id, 3, 100));
+                    let tag = own_tag("chunked", &new);
+                    Push::new(new, Some(tag), true, 4).finish(client).await;
+                }
                 Step::DeleteTag => drop(client.delete_tag(tag).await),
                 Step::DeleteImage => drop(client.delete_image(image).await),
                 Step::Collect => drop(operator::collect(site, true, true).await),
@@ -215,12 +223,16 @@ impl<'a> Scene<'a> {
 
 impl Trouble {
     async fn hit(self, site: &Site, node: Address, lasts: Duration) {
+        let members = (1..=site.cluster.settings.members).map(Address::Member);
         match self {
             Self::Pause => pause(node, lasts).await,
             Self::Crash => crash(&site.cluster, node, lasts).await,
             Self::Isolation => {
-                let members = (1..=site.cluster.settings.members).map(Address::Member);
                 let routes: Vec<Route> = members.map(|to| Route { from: node, to }).collect();
+                cut(&routes, lasts).await;
+            }
+            Self::Deafness => {
+                let routes: Vec<Route> = members.map(|from| Route { from, to: node }).collect();
                 cut(&routes, lasts).await;
             }
         }

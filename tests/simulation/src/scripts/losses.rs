@@ -70,6 +70,8 @@ pub(super) async fn read_only_pull(site: &Site) {
     let push = Push::new(Rc::clone(&image), None, true, 1);
     assert!(push.finish(Client::behind_balancer(site)).await);
     site.skip(site.cluster.settings.gc.window * 2).await;
+    // The skip has let the claim on the storage lapse, until its next beat.
+    sleep(DOWNTIME * 2).await;
 
     let replica = Address::Node(2);
     let began = clock::now();

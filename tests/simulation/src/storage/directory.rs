@@ -105,6 +105,9 @@ fn failure() -> StoreError {
 fn key(call: &DriverCall<'_>) -> String {
     match call.paths.last() {
         Some(path) => path.relative().to_owned(),
+        None if matches!(call.operation, Operation::Stage | Operation::StageWhole) => {
+            "roadstead/uploads/".to_owned()
+        }
         None => format!("({:?})", call.operation),
     }
 }

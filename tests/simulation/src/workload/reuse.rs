@@ -13,6 +13,7 @@ use crate::client::{Client, LayerSource, Push};
 use crate::counts::count;
 use crate::image::{Image, Repository};
 use crate::settings::one_of;
+use crate::site::SETTLING;
 use crate::storage::traffic::Moment;
 use crate::{inspection, operator};
 
@@ -43,6 +44,13 @@ impl Workload {
             client.delete_tag(&tag).await;
         } else {
             client.delete_image(&image).await;
+        }
+
+        // Or a client finds the layers just before the collection.
+        if chance::one_in(4) {
+            sleep(SETTLING * 2).await;
+            let collecting = operator::collect(site, true, true);
+            return Box::pin(self.build_on(&image, collecting)).await;
         }
 
         for _client in 0..CLIENTS {
@@ -97,12 +105,12 @@ impl Workload {
             1 if has_moving_tags(&image) => {
                 self.push(&image, Some(moving_tag(&image)), false).await;
             }
-            _ => self.build_on(&image).await,
+            _ => self.build_on(&image, sleep(STALL)).await,
         }
     }
 
-    /// Sends the manifest only once the collection has gone on, so that it cannot make up for the protection of the layers.
-    async fn build_on(&self, base: &Image) {
+    /// Sends the manifest only after `pause`, so that it cannot make up for the protection of the layers.
+    async fn build_on<T>(&self, base: &Image, pause: impl Future<Output = T>) {
         let repository = one_of(&[Repository::App, Repository::Library]);
         let image = self
             .site
@@ -119,7 +127,7 @@ impl Workload {
         let tag = moving_tag(&image);
         let push = Push::new(image, Some(tag), true, 1).with_layers_from(source);
         if let Some(push) = push.send_parts(client).await {
-            sleep(STALL).await;
+            pause.await;
             push.finish(client).await;
         }
     }

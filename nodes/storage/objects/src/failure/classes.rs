@@ -63,7 +63,7 @@ impl Failure {
         match self.status {
             None => self.cause == FailureCause::Other,
             Some(_) if self.names_transient_cause() => true,
-            Some(_) if self.cause == FailureCause::Unexplained => true,
+            Some(_) if matches!(self.cause, FailureCause::Unexplained | FailureCause::Late) => true,
             // The body broke off.
             Some(200..300) => self.code.is_empty(),
             // Of several proxies, only one may limit the size.

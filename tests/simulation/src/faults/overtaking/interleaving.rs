@@ -1,11 +1,14 @@
 //! The order and the times of an overtaking: a known narrow moment, or a drawn one.
 
+mod known;
+
 use std::time::Duration;
 
 use roadstead_seeded::chance;
 
 use crate::settings::{Settings, one_of};
 use crate::storage::traffic::Moment;
+use known::narrow_moments;
 
 /// Around the ends of a lease (8 s), of a request's first attempt (10 s), of its signature (20 s), and of a collection's wait for
 /// these (40 s).
@@ -28,6 +31,8 @@ pub(super) enum Step {
     Push,
     /// Of a new image with the same layers.
     BuildOn,
+    /// Of a new image, in chunks.
+    Upload,
     DeleteTag,
     DeleteImage,
     Collect,
@@ -50,6 +55,8 @@ pub(super) enum Trouble {
     Crash,
     /// From the members, so that it loses its lease.
     Isolation,
+    /// The members carry out its commands, and it hears no answer.
+    Deafness,
 }
 
 #[derive(Debug, Clone)]
@@ -100,15 +107,18 @@ impl Interleaving {
             .after(0, &[Step::Move])
     }
 
-    /// The request of a dead node lands after a gateway has repeated its change, and a client has undone that.
+    /// The request of a lost node lands after a gateway has repeated its change, and a client has undone that.
     pub(crate) fn of_repeated_changes() -> Vec<Self> {
-        use Step::{DeleteTag, Move, Tag};
+        use Step::{DeleteImage, DeleteTag, Move, Tag};
         let killed_in = |step, moment| Self::holding(step, moment, 19).with(Trouble::Crash, 19);
 
         vec![
             killed_in(Move, TAG_WRITE).after(4, &[Tag]),
             killed_in(Tag, TAG_WRITE).after(4, &[DeleteTag]),
             killed_in(DeleteTag, Moment("delete", "/current/link")).after(14, &[Tag]),
+            // The bucket refuses it as expired, which says nothing about its permissions.
+            Self::holding(DeleteImage, Moment("delete", "/revisions/"), 22)
+                .with(Trouble::Pause, 23),
         ]
     }
 
@@ -121,6 +131,7 @@ impl Interleaving {
                 Trouble::Pause,
                 Trouble::Crash,
                 Trouble::Isolation,
+                Trouble::Deafness,
             ])
         });
 
@@ -179,14 +190,6 @@ impl Interleaving {
         }
     }
 
-    /// The node has sent its next message to the members by then.
-    fn a_moment_later(self) -> Self {
-        Self {
-            lag: Duration::from_millis(2),
-            ..self
-        }
-    }
-
     fn after(self, seconds: u64, overtaking: &[Step]) -> Self {
         Self {
             wait: Duration::from_secs(seconds),
@@ -194,126 +197,6 @@ impl Interleaving {
             ..self
         }
     }
-}
-
-/// The moments for which the program has a guard or a fence.
-fn narrow_moments() -> Vec<Interleaving> {
-    let kinds = [
-        of_collections_and_leases(),
-        of_deletions(),
-        Interleaving::of_repeated_changes(),
-    ];
-    kinds.concat()
-}
-
-fn of_deletions() -> Vec<Interleaving> {
-    use Step::{AddTag, DeleteImage, DeleteTag, Move, Pull, RunRetention, Tag};
-    use Trouble::Pause;
-    let hold = Interleaving::holding;
-    let tag_removal = Moment("delete", "/tags/");
-    let link_removal = Moment("delete", "/revisions/");
-
-    vec![
-        // A tag of the image is written after its deletion has listed the tags.
-        hold(DeleteImage, tag_removal, 2).after(0, &[AddTag]),
-        hold(DeleteImage, tag_removal, 2).after(0, &[Move]),
-        hold(DeleteImage, link_removal, 2).after(0, &[AddTag]),
-        Interleaving {
-            also_held: Some(TAG_WRITE),
-            ..hold(DeleteImage, link_removal, 2).after(0, &[AddTag])
-        },
-        hold(AddTag, TAG_WRITE, 2).after(0, &[DeleteImage]),
-        // A node caches an image during its removal, or misses the deletion.
-        hold(DeleteImage, link_removal, 19)
-            .with(Pause, 20)
-            .after(13, &[Pull]),
-        hold(Move, TAG_WRITE, 0)
-            .with(Pause, 15)
-            .after(0, &[DeleteImage]),
-        // A deletion loses its lease just before or after its last check.
-        hold(DeleteImage, Moment("list", "/revisions/"), 0)
-            .with(Pause, 70)
-            .after(65, &[Tag]),
-        hold(DeleteImage, link_removal, 0)
-            .with(Pause, 70)
-            .a_moment_later()
-            .after(65, &[Tag]),
-        // A removal outlasts its signature.
-        hold(DeleteTag, tag_removal, 50).after(45, &[Tag]),
-        // A tag moves between the plan of retention and its last look.
-        hold(RunRetention, Moment("head", "/current/link"), 4).after(2, &[Move]),
-    ]
-}
-
-fn of_collections_and_leases() -> Vec<Interleaving> {
-    use Step::{BuildOn, Collect, DeleteImage, DeleteTag, Move, Pull, Push, RunRetention, Tag};
-    use Trouble::{Crash, Isolation, Pause};
-    let hold = Interleaving::holding;
-    let tag_write = TAG_WRITE;
-    let tag_removal = Moment("delete", "/tags/");
-    let link_removal = Moment("delete", "/revisions/");
-    let blob_removal = Moment("delete", "/blobs/");
-    let second_mark = Interleaving {
-        skipped: chance::within(0..4),
-        ..hold(Collect, Moment("list", "/_manifests/tags"), 2)
-    };
-
-    vec![
-        // A collection meets a write under a valid lease, and a write that outlasts its lease or its signature.
-        hold(Tag, tag_write, 25).after(0, &[Collect]),
-        hold(Tag, tag_write, 0).with(Pause, 60).after(0, &[Collect]),
-        hold(Tag, tag_write, 21)
-            .with(Pause, 60)
-            .after(0, &[Collect]),
-        hold(Tag, tag_write, 90)
-            .with(Pause, 90)
-            .after(0, &[Collect]),
-        hold(BuildOn, Moment("put", "/revisions/"), 9).after(0, &[Collect]),
-        // Clients want content back that a collection has marked, or is removing.
-        hold(Collect, Moment("list", "/blobs/"), 2).after(0, &[Tag]),
-        second_mark.after(0, &[one_of(&[Tag, Pull])]),
-        hold(Collect, blob_removal, 2).after(0, &[Push]),
-        hold(Collect, blob_removal, 19).after(11, &[Push]),
-        hold(Collect, blob_removal, 60).after(45, &[Push]),
-        // The removal of a former leader is late.
-        hold(Collect, blob_removal, 19)
-            .with(Crash, 19)
-            .after(11, &[Collect, Push]),
-        hold(Collect, blob_removal, 25)
-            .with(Isolation, 25)
-            .after(12, &[Collect, Push]),
-        hold(Collect, Moment("list", "/_layers/sha256/"), 0)
-            .with(Pause, 60)
-            .after(12, &[Collect, Push]),
-        // The first attempt of a write or a removal lands after its retry.
-        hold(Move, tag_write, 19).after(11, &[Tag]),
-        hold(Tag, tag_write, 19).after(11, &[DeleteTag]),
-        hold(DeleteTag, tag_removal, 19).after(11, &[Tag]),
-        hold(DeleteImage, link_removal, 19).after(11, &[Tag]),
-        // A node continues a change that a gateway has completed at another node.
-        hold(Move, tag_write, 0).with(Pause, 19).after(12, &[Tag]),
-        hold(Tag, tag_write, 0)
-            .with(Pause, 25)
-            .after(12, &[DeleteImage]),
-        hold(
-            one_of(&[DeleteTag, DeleteImage]),
-            tag_removal,
-            one_of(&[0, 21]),
-        )
-        .with(Pause, 70)
-        .after(65, &[Tag]),
-        hold(
-            DeleteImage,
-            one_of(&[Moment("head", "/revisions/"), link_removal]),
-            0,
-        )
-        .with(Pause, 70)
-        .after(65, &[Tag]),
-        // Two clients create one tag, or a client moves a tag that retention is removing.
-        hold(Tag, tag_write, 2).after(0, &[Move]),
-        hold(RunRetention, Moment("put", "-notes-"), 2).after(0, &[Move]),
-        hold(RunRetention, tag_removal, 2).after(0, &[Move]),
-    ]
 }
 
 /// The held change, and the requests at which it may be held.
