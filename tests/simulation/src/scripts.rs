@@ -47,6 +47,8 @@ pub(crate) enum Script {
     ReplacedNodes,
     /// A tag moves during the deletion of its image, in a bucket that ignores the condition of a removal
     IgnoredCondition,
+    /// A node is paused in a change until its lease has ended
+    LostLeases,
     /// A node dies in a change, a gateway repeats it, and a client undoes it before the first attempt reaches the bucket
     RepeatedChanges,
     /// A directory holds up the writes of pushes, and takes the test writes of the status
@@ -61,7 +63,9 @@ impl Script {
         match self {
             Self::EarlyPurge | Self::FormerCollector | Self::SlowPush | Self::IgnoredCondition => {}
             Self::MissingMount => settings.nodes = 1,
-            Self::RepeatedChanges => settings.features.push(Feature::Gateway),
+            // Behind a gateway, a bucket's driver does not repeat a write.
+            Self::LostLeases if !settings.set_up.is_directory() => {}
+            Self::LostLeases | Self::RepeatedChanges => settings.features.push(Feature::Gateway),
             Self::SlowDirectory => {
                 return Settings::smallest(set_up.unwrap_or(SetUp::SingleDirectory));
             }
@@ -100,6 +104,7 @@ impl Script {
                     .ignores_delete_conditions = true;
                 Box::pin(overtaking(&site, &[Interleaving::move_during_deletion()])).await;
             }
+            Self::LostLeases => Box::pin(overtaking(&site, &Interleaving::of_lost_leases())).await,
             Self::RepeatedChanges => {
                 Box::pin(overtaking(&site, &Interleaving::of_repeated_changes())).await;
             }

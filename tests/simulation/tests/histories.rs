@@ -64,22 +64,12 @@ fn content_that_a_collection_is_removing_can_be_used_again() {
     }
 }
 
-/// A seed of this script draws the same moments after any change of the program.
-fn overtake(seed: &str) {
+#[test]
+fn a_node_that_loses_its_lease_in_a_change_undoes_no_later_one() {
     for set_up in ["--set-up=cluster-bucket", "--set-up=cluster-directory"] {
-        let printed = simulate(&[seed, set_up, "--script=overtaking", "--counts"]);
+        let printed = simulate(&["--seed=2", set_up, "--script=lost-leases", "--counts"]);
         assert!(printed.contains("Pause of a node in a change"), "{printed}");
     }
-}
-
-#[test]
-fn a_node_that_loses_its_lease_in_a_write_breaks_no_tag() {
-    overtake("--seed=10");
-}
-
-#[test]
-fn a_node_that_loses_its_lease_in_a_deletion_removes_no_later_push() {
-    overtake("--seed=0");
 }
 
 #[test]

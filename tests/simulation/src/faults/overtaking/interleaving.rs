@@ -122,6 +122,25 @@ impl Interleaving {
         ]
     }
 
+    /// A node continues a push or a deletion after its lease has ended.
+    pub(crate) fn of_lost_leases() -> Vec<Self> {
+        use Step::{Collect, DeleteImage, DeleteTag, Tag};
+        use Trouble::Pause;
+        let tag_removal = Moment("delete", "/tags/");
+
+        vec![
+            Self::holding(Tag, TAG_WRITE, 21)
+                .with(Pause, 60)
+                .after(0, &[Collect]),
+            Self::holding(Tag, TAG_WRITE, 0)
+                .with(Pause, 25)
+                .after(12, &[DeleteTag]),
+            Self::holding(DeleteImage, tag_removal, 21)
+                .with(Pause, 70)
+                .after(65, &[Tag]),
+        ]
+    }
+
     fn random() -> Self {
         let change = &CHANGES[one_of(&Vec::from_iter(0..CHANGES.len()))];
         let lasts = Duration::from_secs(one_of(&SECONDS_HELD));
