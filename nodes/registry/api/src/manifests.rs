@@ -7,8 +7,8 @@ use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
 use roadstead_config::DriverKind;
 use roadstead_content::{
-    Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, StoredManifest,
-    refuse_abandoned,
+    Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, RepeatedChange,
+    StoredManifest, refuse_abandoned,
 };
 use roadstead_http_server::AttemptBudget;
 use roadstead_http_server::body::Body as Incoming;
@@ -16,7 +16,6 @@ use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage_driver::OpenFile;
-use tokio::time::Instant;
 
 use crate::accept::{Substitute, substitute_for};
 use crate::error::{ErrorResponse, HandlerResult};
@@ -77,24 +76,19 @@ async fn delete(
     let content = &api.registry.content;
     let origin = &request.origin(Cause::Deletion);
     let tags = &content.tags;
-    let first_attempt_expires = Instant::now() + pending_attempt(request);
+    let pending = pending_attempt(request);
+    tags.record_repetition(name, RepeatedChange::Deletion, pending)
+        .await?;
     tags.admit_deletion(name, origin.client.as_ref()).await?;
 
-    let deleted = match reference {
-        Reference::Digest(digest) => content
-            .manifests
-            .delete(name, digest, origin)
-            .await
-            .map(drop),
-        Reference::Tag(tag) => tags.delete(name, tag, None, origin).await.map(drop),
-    };
-
-    // A gateway turns the 404 of a repeated deletion into a success.
-    if let Ok(()) | Err(RegistryError::ManifestUnknown { .. }) = deleted {
-        tags.outwait_first_attempt(name, first_attempt_expires)
-            .await;
+    match reference {
+        Reference::Digest(digest) => {
+            content.manifests.delete(name, digest, origin).await?;
+        }
+        Reference::Tag(tag) => {
+            tags.delete(name, tag, None, origin).await?;
+        }
     }
-    deleted?;
     Ok(empty(StatusCode::ACCEPTED))
 }
 
@@ -286,7 +280,8 @@ async fn put(
     };
     let pushed = store_manifest(api, request, push, &all_tags).await?;
     let service = &api.registry.content.tags;
-    Box::pin(service.record_repetition(name, pending_attempt(request))).await?;
+    let pending = pending_attempt(request);
+    Box::pin(service.record_repetition(name, RepeatedChange::Push, pending)).await?;
 
     let mut response = location::created(request, name, "manifests", &pushed.digest);
     if let Some(subject) = pushed.subject {

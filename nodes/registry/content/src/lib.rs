@@ -83,6 +83,7 @@ pub use roadstead_verify::DamageRecords;
 pub use roadstead_webhooks::Actor;
 pub use tags::moves::TagMoves;
 pub use tags::removal_fence::RemovalFence;
+pub use tags::repetitions::RepeatedChange;
 pub use tags::writer::{TagEdit, TagEditor};
 pub use tags::{Page, Tags};
 pub use upload_token::UploadState;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use futures::future::{join, join3};
+use futures::future::{join, join4};
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Algorithm, Digest, Manifest, Name, Reference, Tag};
@@ -24,6 +24,7 @@ use crate::error::RegistryError;
 use crate::fetched;
 use crate::missing::Missing;
 use crate::tags::moves::{PlannedMoves, TagMoves, TaggedManifest};
+use crate::tags::repetitions::Repetition;
 use crate::tags::writer::{TagEdit, TagEditor};
 use head_start::StoredParts;
 
@@ -85,6 +86,8 @@ struct CheckedPush {
     /// The content that the links of references point to, where that is another digest than their name.
     link_targets: Vec<GcObject>,
     stored: StoredParts,
+    /// `None` if the check has not looked for them.
+    repetitions: Option<Vec<Repetition>>,
 }
 
 #[derive(Debug)]
@@ -272,7 +275,8 @@ impl Manifests {
     }
 
     /// Checks the references and the quota, and stores the push under a [`GcGuard`]. Starts over if another node deletes the
-    /// manifest, if one of its tags is being removed, or if the garbage collection selects a reference for removal.
+    /// manifest, if one of its tags is being removed, if it had to wait for a repeated change, or if the garbage collection selects a
+    /// reference for removal.
     async fn store_admitted(
         &self,
         editor: &mut TagEditor<'_>,
@@ -329,6 +333,14 @@ impl Manifests {
                 continue;
             }
 
+            if let Some(repetition) = self.find_threat(pushed, moves, checked.repetitions).await? {
+                drop(guard);
+                Box::pin(self.tags.outwait(name, repetition)).await?;
+                guard = register();
+                moves.old.clear();
+                continue;
+            }
+
             if moves.is_retagging && self.backend.linked_manifest(name, digest).await?.is_none() {
                 let missing = Missing::NotInRepository;
                 return Err(RegistryError::manifest_unknown(name, digest, missing));
@@ -360,19 +372,21 @@ impl Manifests {
         if may_have_written || !self.backend.is_on_bucket() {
             return Ok(CheckedPush {
                 link_targets: checking.await?,
-                stored: StoredParts::default(),
+                ..CheckedPush::default()
             });
         }
 
-        let (link_targets, stored, ()) = Box::pin(join3(
+        let (link_targets, stored, repetitions, ()) = Box::pin(join4(
             checking,
             self.head_start(pushed, moves),
+            self.tags.find_repetitions(pushed.name),
             self.backend.health.damage.catch_up(),
         ))
         .await;
         let checked = CheckedPush {
             link_targets: link_targets?,
             stored: stored?,
+            repetitions: Some(repetitions?),
         };
 
         // No link or tag has changed yet, so the push can still end with its client.

@@ -14,7 +14,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Tags;
-use super::repetitions::Repetition;
 use super::writer::{TagEditor, currents};
 use crate::abandoned_requests::refuse_abandoned_before;
 use crate::backend::gc_guard::GcGuard;
@@ -40,8 +39,6 @@ pub struct TagMoves {
     read_at: Option<Instant>,
     /// The digests that the tags had, or nothing until they are read.
     pub(crate) old: Vec<Option<Digest>>,
-    /// The repository's repeated push, if the push has already looked for one.
-    pub(crate) repetition: Option<Result<Option<Repetition>, StoreError>>,
     /// The push gives a tag to an image that is already stored, and must not replace an existing tag.
     pub(crate) is_retagging: bool,
     /// The tags lead to a complete image, although the push has failed.
@@ -180,19 +177,6 @@ impl Tags {
                 None => Existing::Replace,
             };
             to_replace.push((tag, existing));
-        }
-
-        let is_moved = |old: &Option<Digest>| old.as_ref() != Some(digest);
-        let moved = old_digests.iter().filter(|(_, old)| is_moved(old));
-        let moved: Vec<&Tag> = moved.map(|(tag, _)| tag).collect();
-        if !moved.is_empty() && !moves.are_new() {
-            let repetition = match moves.repetition.take() {
-                Some(found) => found?,
-                None => Box::pin(self.find_repetition(name)).await?,
-            };
-            if let Some(repetition) = repetition {
-                Box::pin(self.admit_moves(name, digest, &moved, repetition)).await?;
-            }
         }
 
         Box::pin(self.keep_moves_undoable(name, digest, old_digests)).await?;

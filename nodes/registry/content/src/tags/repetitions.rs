@@ -1,18 +1,18 @@
 //! Changes that a gateway repeats although a bucket may still carry out their first attempt.
 //!
 //! ```text
-//! /roadstead/repetitions/<end>-<hash of the repository>
+//! /roadstead/repetitions/<end>-<push or deletion>-<hash of the repository>
 //! ```
-//! The first attempt names the tag's version as its condition. But that condition holds again when the tag is deleted, or gets its
-//! former image back. So a repeated push leaves this empty file, and such changes of its repository wait until `end`, in seconds of
-//! the bucket's clock. A repeated deletion needs no file, since it delays its own response.
+//! The first attempt names the tag's version as its condition, but that condition holds again when a client undoes the change. So a
+//! repeated change leaves this empty file. Until `end`, in seconds of the bucket's clock, the changes of its repository wait that the
+//! first attempt could undo.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use roadstead_http_server::RequestHandle;
-use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::store_time;
 use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::layout::{self, own};
@@ -20,6 +20,7 @@ use roadstead_storage_driver::{Optional as _, StoreError};
 use tokio::time::{Instant, sleep_until};
 
 use super::Tags;
+use super::moves::{TagMoves, TaggedManifest};
 use crate::abandoned_requests::refuse_abandoned;
 use crate::client;
 use crate::error::RegistryError;
@@ -27,19 +28,30 @@ use crate::error::RegistryError;
 /// A file's name has whole seconds, and must not end early.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// The latest repeated push to a repository whose first attempt has not expired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+pub enum RepeatedChange {
+    #[display("push")]
+    Push,
+    #[display("deletion")]
+    Deletion,
+}
+
+/// A repeated change whose first attempt has not expired.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Repetition {
+    change: RepeatedChange,
     /// As in the file's name.
     end: Duration,
     expires_at: Instant,
 }
 
 impl Tags {
-    /// Records a push whose earlier attempt may take effect for this long. Call it before the push is acknowledged.
+    /// Records a change whose earlier attempt may take effect for this long: a deletion before it begins, and a push before its
+    /// response. An earlier record would hold up the push itself.
     pub async fn record_repetition(
         &self,
         name: &Name,
+        change: RepeatedChange,
         pending: Duration,
     ) -> Result<(), RegistryError> {
         if pending.is_zero() || !self.has_late_attempts() {
@@ -47,16 +59,9 @@ impl Tags {
         }
 
         let end = self.store_seconds().await? + pending + ROUNDING;
-        let file = own::REPETITIONS.join(&format!("{}-{}", end.as_secs(), hash(name).hex()));
-        let file = file.map_err(StoreError::from)?;
-        Ok(self.backend.store.put_one(&file, Bytes::new()).await?)
-    }
-
-    /// Delays the response to a deletion until its earlier attempt has expired.
-    pub async fn outwait_first_attempt(&self, name: &Name, expires_at: Instant) {
-        if expires_at > Instant::now() && self.has_late_attempts() {
-            wait_until(name, expires_at).await;
-        }
+        let file = format!("{}-{change}-{}", end.as_secs(), hash(name).hex());
+        let path = own::REPETITIONS.join(&file).map_err(StoreError::from)?;
+        Ok(self.backend.store.put_one(&path, Bytes::new()).await?)
     }
 
     /// Lets a client's deletion begin once no repeated push can undo it, and only if the client has not turned to another node.
@@ -65,83 +70,114 @@ impl Tags {
         name: &Name,
         request: Option<&RequestHandle>,
     ) -> Result<(), RegistryError> {
-        if let Some(repetition) = self.find_repetition(name).await? {
-            Box::pin(self.outwait(name, repetition)).await?;
+        let repetitions = self.find_repetitions(name).await?;
+        if let Some(push) = latest(&repetitions, RepeatedChange::Push) {
+            Box::pin(self.outwait(name, push)).await?;
         }
         refuse_abandoned(&self.backend, request).await
     }
 
-    /// Waits if one of these tags has had the image before.
-    pub(super) async fn admit_moves(
+    /// The repetition that could undo this push: any deletion, or a push if a tag returns to a former image.
+    pub(crate) async fn threat_to(
         &self,
-        name: &Name,
-        digest: &Digest,
-        tags: &[&Tag],
-        repetition: Repetition,
-    ) -> Result<(), RegistryError> {
-        let former = |tag: &&Tag| layout::tag_index(name, tag, digest);
-        let entries: Vec<_> = tags.iter().map(former).collect();
-
-        let exist = self.backend.store.which_exist(&entries).await?;
-        if exist.contains(&true) {
-            self.outwait(name, repetition).await?;
+        target: TaggedManifest<'_>,
+        moves: &mut TagMoves,
+        repetitions: &[Repetition],
+    ) -> Result<Option<Repetition>, StoreError> {
+        let deletion = latest(repetitions, RepeatedChange::Deletion);
+        let push = latest(repetitions, RepeatedChange::Push);
+        if deletion.is_some() || push.is_none() {
+            return Ok(deletion);
         }
-        Ok(())
+
+        let TaggedManifest { name, digest, tags } = target;
+        self.read_old(moves, name, tags).await?;
+        let mut index_entries = Vec::new();
+        for (index, tag) in tags.iter().enumerate() {
+            if moves.old.get(index).and_then(Option::as_ref) != Some(digest) {
+                index_entries.push(layout::tag_index(name, tag, digest));
+            }
+        }
+
+        let exist = self.backend.store.which_exist(&index_entries).await?;
+        Ok(push.filter(|_| exist.contains(&true)))
     }
 
     /// Also removes the expired files, of any repository.
-    pub(crate) async fn find_repetition(
+    pub(crate) async fn find_repetitions(
         &self,
         name: &Name,
-    ) -> Result<Option<Repetition>, StoreError> {
+    ) -> Result<Vec<Repetition>, StoreError> {
         if !self.has_late_attempts() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let store = &self.backend.store;
         let listed = store.list(&own::REPETITIONS, None, usize::MAX).await;
         let files = listed.optional()?.unwrap_or_default();
         if files.is_empty() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
 
         let now = self.store_seconds().await?;
         let own_hash = hash(name);
-        let mut latest = None;
+        let mut found = Vec::new();
         let mut expired = Vec::new();
         for file in &files {
             match parse(&file.name) {
-                Some((end, _)) if end <= now => expired.push(own::REPETITIONS.join(&file.name)?),
-                Some((end, hash)) if hash == own_hash.hex() => latest = latest.max(Some(end)),
+                Some((end, ..)) if end <= now => expired.push(own::REPETITIONS.join(&file.name)?),
+                Some((end, change, hash)) if hash == own_hash.hex() => found.push(Repetition {
+                    change,
+                    end,
+                    expires_at: Instant::now() + end.saturating_sub(now),
+                }),
                 _ => {}
             }
         }
+
         if !expired.is_empty() {
             let store = Arc::clone(store);
             tokio::spawn(async move {
                 let _or_by_the_next_change = store.remove_files(&expired).await;
             });
         }
-
-        Ok(latest.map(|end| Repetition {
-            end,
-            expires_at: Instant::now() + end.saturating_sub(now),
-        }))
+        Ok(found)
     }
 
-    async fn outwait(&self, name: &Name, repetition: Repetition) -> Result<(), RegistryError> {
-        tracing::debug!(target: "recovery", "a change waits for the first attempt of a repeated push");
-        wait_until(name, repetition.expires_at).await;
+    /// Waits until the first attempt has expired. The caller must not count as a write in flight meanwhile.
+    pub(crate) async fn outwait(
+        &self,
+        name: &Name,
+        repetition: Repetition,
+    ) -> Result<(), RegistryError> {
+        let Repetition {
+            change,
+            end,
+            expires_at,
+        } = repetition;
+        tracing::debug!(target: "recovery", "a change waits for the first attempt of a repeated one");
+        tracing::warn!(
+            repository = %name,
+            seconds = expires_at.duration_since(Instant::now()).as_secs_f32().round(),
+            "this request waits: an earlier {change} in the repository was repeated after a failure, and its first attempt may still reach the storage"
+        );
+        sleep_until(expires_at).await;
 
+        // The store was not asked meanwhile, so this time does not count against the client's deadline.
+        if let Some(budget) = RequestBudget::current() {
+            budget.progress();
+        }
         if client::has_left() {
             return Err(RegistryError::Busy("the client closed the connection"));
         }
+
         // The gateway may have repeated this very request meanwhile.
-        match self.find_repetition(name).await? {
-            Some(later) if later.end > repetition.end => Err(RegistryError::Busy(
-                "the first attempt of a repeated push may still reach the storage",
-            )),
-            _ => Ok(()),
+        let repetitions = self.find_repetitions(name).await?;
+        if repetitions.iter().any(|other| other.end > end) {
+            return Err(RegistryError::Busy(
+                "the first attempt of a repeated change may still reach the storage",
+            ));
         }
+        Ok(())
     }
 
     /// A directory refuses the late writes of a lost node, and a single registry has no other node.
@@ -155,27 +191,24 @@ impl Tags {
     }
 }
 
-async fn wait_until(name: &Name, expires_at: Instant) {
-    let left = expires_at.saturating_duration_since(Instant::now());
-    tracing::warn!(
-        repository = %name,
-        seconds = left.as_secs_f32().round(),
-        "a change was repeated at another node: waiting until its first attempt can no longer take effect"
-    );
-    sleep_until(expires_at).await;
-
-    // The store was not asked meanwhile, so this time does not count against the client's deadline.
-    if let Some(budget) = RequestBudget::current() {
-        budget.progress();
-    }
+fn latest(repetitions: &[Repetition], change: RepeatedChange) -> Option<Repetition> {
+    let of_change = repetitions
+        .iter()
+        .filter(|repetition| repetition.change == change);
+    of_change.max_by_key(|repetition| repetition.end).copied()
 }
 
 fn hash(name: &Name) -> Digest {
     Digest::of(Algorithm::Sha256, name.as_str().as_bytes())
 }
 
-fn parse(file: &str) -> Option<(Duration, &str)> {
-    let (end, hash) = file.split_once('-')?;
+fn parse(file: &str) -> Option<(Duration, RepeatedChange, &str)> {
+    let (end, rest) = file.split_once('-')?;
     let end: u32 = end.parse().ok()?;
-    Some((Duration::from_secs(end.into()), hash))
+    let (change, hash) = match rest.split_once('-')? {
+        ("push", hash) => (RepeatedChange::Push, hash),
+        ("deletion", hash) => (RepeatedChange::Deletion, hash),
+        _ => return None,
+    };
+    Some((Duration::from_secs(end.into()), change, hash))
 }

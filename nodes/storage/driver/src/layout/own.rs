@@ -45,7 +45,7 @@ pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
 /// The history of tags, by repository.
 pub const JOURNAL: StorePath = StorePath::literal("/roadstead/journal");
-/// Flags of the pushes whose first attempt may still reach the bucket.
+/// Flags of the changes whose first attempt may still reach the bucket.
 pub const REPETITIONS: StorePath = StorePath::literal("/roadstead/repetitions");
 /// Flags of the deletions that are running in the web UI.
 pub const DELETIONS: StorePath = StorePath::literal("/roadstead/deletions");

@@ -109,13 +109,14 @@ impl Interleaving {
 
     /// The request of a lost node lands after a gateway has repeated its change, and a client has undone that.
     pub(crate) fn of_repeated_changes() -> Vec<Self> {
-        use Step::{DeleteImage, DeleteTag, Move, Tag};
+        use Step::{AddTag, DeleteImage, DeleteTag, Move, Tag};
         let killed_in = |step, moment| Self::holding(step, moment, 19).with(Trouble::Crash, 19);
 
         vec![
             killed_in(Move, TAG_WRITE).after(4, &[Tag]),
             killed_in(Tag, TAG_WRITE).after(4, &[DeleteTag]),
             killed_in(DeleteTag, Moment("delete", "/current/link")).after(14, &[Tag]),
+            killed_in(DeleteImage, Moment("delete", "/revisions/")).after(14, &[AddTag]),
             // The bucket refuses it as expired, which says nothing about its permissions.
             Self::holding(DeleteImage, Moment("delete", "/revisions/"), 22)
                 .with(Trouble::Pause, 23),

@@ -1,4 +1,5 @@
-//! A push waits while any of its tags is [fenced for its removal](crate::tags::removal_fence).
+//! A push waits while any of its tags is [fenced for its removal](crate::tags::removal_fence), or while the first attempt of a
+//! [repeated change](crate::tags::repetitions) could undo it.
 
 use std::time::Duration;
 
@@ -6,14 +7,34 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ParsedPush;
 use crate::backend::gc_guard::GcGuard;
+use crate::changes::Cause;
 use crate::client;
 use crate::error::RegistryError;
 use crate::manifests::Manifests;
+use crate::tags::moves::TagMoves;
+use crate::tags::repetitions::Repetition;
 
 /// Long enough for a removal that waits until the lease of a hanging node has expired, and shorter than a gateway's patience.
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 
 impl Manifests {
+    /// The repeated change that the push has to wait for. A mirror waits for none, since it fetches a lost image again.
+    pub(super) async fn find_threat(
+        &self,
+        pushed: ParsedPush<'_>,
+        moves: &mut TagMoves,
+        found: Option<Vec<Repetition>>,
+    ) -> Result<Option<Repetition>, RegistryError> {
+        let repetitions = match found {
+            Some(found) => found,
+            None if pushed.origin.cause == Cause::Mirror => Vec::new(),
+            None => Box::pin(self.tags.find_repetitions(pushed.name)).await?,
+        };
+
+        let target = pushed.tagged_manifest();
+        Ok(Box::pin(self.tags.threat_to(target, moves, &repetitions)).await?)
+    }
+
     /// Waits for the removals of the push's tags. Returns the guard with which the push starts over.
     ///
     /// The push must not be registered as in flight meanwhile, since a removal may be waiting for such pushes.

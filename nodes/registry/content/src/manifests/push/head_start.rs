@@ -1,6 +1,6 @@
 //! The requests that a push sends to a bucket while it checks the manifest's references. Each saves a later round trip.
 
-use futures::future::{OptionFuture, join_all, join4};
+use futures::future::{join_all, join3};
 use roadstead_cache::CacheKey;
 use roadstead_oci::Child;
 use roadstead_storage_driver::layout;
@@ -26,15 +26,12 @@ impl Manifests {
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
     ) -> Result<StoredParts, RegistryError> {
-        let repetition = (!pushed.tags.is_empty()).then(|| self.tags.find_repetition(pushed.name));
-        let (has_content, has_link, old_tags, repetition) = join4(
+        let (has_content, has_link, old_tags) = join3(
             self.store_or_find_content(pushed),
             self.find_link(pushed),
             self.tags.read_old(moves, pushed.name, pushed.tags),
-            OptionFuture::from(repetition),
         )
         .await;
-        moves.repetition = repetition;
 
         let has_content = has_content?;
         old_tags?;
