@@ -1,10 +1,10 @@
 //! A Redis server of the test's own, on a free port, gone with its value.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+pub(crate) use roadstead_mock_http::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -125,11 +125,6 @@ fn spawn(directory: &Path, port: u16, arguments: &[String]) -> Child {
         .args(arguments)
         .spawn()
         .expect("redis-server is installed: run tests/setup")
-}
-
-pub(crate) fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("its address").port()
 }
 
 /// Waits until there is an answer.
