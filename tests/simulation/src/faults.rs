@@ -155,7 +155,8 @@ impl Fault {
             }
             Self::FullStorage => {
                 announce("the storage is full");
-                trouble_storage(cluster, lasts, |faults| &mut faults.is_full, true).await;
+                let filling = trouble_storage(cluster, lasts, |faults| &mut faults.is_full, true);
+                tokio::join!(filling, perhaps_restart(cluster, node));
             }
             Self::WrongClock => set_wrong_clock(site, victim),
             Self::FailingEndpoint => {
@@ -202,6 +203,14 @@ pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
         if moment.is(&request) && chance::one_in(2) {
             return Some(request.from);
         }
+    }
+}
+
+/// An operator's first remedy. The node then has to start on a storage that refuses its claim.
+async fn perhaps_restart(cluster: &Cluster, node: Address) {
+    if chance::one_in(2) {
+        trace::event(format_args!("{node} is killed, and starts again at once"));
+        crash(cluster, node, Duration::from_millis(50)).await;
     }
 }
 
