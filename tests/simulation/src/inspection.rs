@@ -76,16 +76,6 @@ fn check_images(site: &Site) {
     }
 }
 
-/// Whether a tag leads to a deleted image. [`check`] judges whether an interrupted deletion explains that.
-pub(crate) fn has_dangling_tag(site: &Site) -> bool {
-    let storage = &site.cluster.storage;
-    let model = site.model.borrow();
-
-    let tags = model.attempts.tags();
-    let mut images = tags.iter().filter_map(|tag| image_of(storage, &model, tag));
-    images.any(|image| !has_link(storage, &image, &image.top))
-}
-
 /// Counts only the layers and configurations of stored images, although a quota counts more.
 fn check_quota(site: &Site) {
     let model = site.model.borrow();

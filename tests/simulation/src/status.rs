@@ -14,7 +14,6 @@ use crate::client::{Client, Push};
 use crate::cluster::Connector;
 use crate::counts::count;
 use crate::image::Repository;
-use crate::inspection;
 use crate::settings::{Feature, member_address};
 use crate::site::Site;
 use crate::world::{Address, host, network, trace};
@@ -163,13 +162,8 @@ pub(crate) fn connect_to_members(site: &Site) -> RemoteMetadata {
     RemoteMetadata::over(connector, members, BUDGET, host::boot_clock()).expect("valid addresses")
 }
 
-/// These problems stay until the failed operation is tried again: a mirror's request, the collection after its eviction, and a
-/// deletion that has left a tag behind.
+/// These problems stay until the failed operation is tried again: a mirror's request, and the collection after its eviction.
 fn outlasts_its_cause(site: &Site, sentence: &str) -> bool {
-    if sentence.contains("because of damaged entries") {
-        return inspection::has_dangling_tag(site);
-    }
-
     let settings = &site.cluster.settings;
     let is_unscheduled =
         settings.gc.interval.is_none() && sentence.contains("run of garbage collection failed");
