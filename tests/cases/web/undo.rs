@@ -6,7 +6,7 @@ use roadstead_tests::{
     Answer, Content, FaultProxy, Image, ProxyFault, Seaweed, seaweed, wait_for_work,
 };
 
-use super::{Visitor, assert_in_order, between};
+use super::{Visitor, assert_in_order, between, token_in};
 use crate::cluster::nodes::Cluster;
 
 /// With a bucket this slow, a deletion of the tags or images takes far longer than its page waits.
@@ -22,7 +22,7 @@ struct Site {
     proxy: FaultProxy,
     images: Vec<Content>,
     tags: Vec<String>,
-    _seaweed: Seaweed,
+    seaweed: Seaweed,
 }
 
 impl Site {
@@ -50,7 +50,7 @@ impl Site {
             cluster,
             proxy,
             images,
-            _seaweed: seaweed,
+            seaweed,
         }
     }
 
@@ -116,6 +116,42 @@ fn undo_at_another_node_stops_the_deletion_of_a_repository_and_restores_everythi
 #[test]
 fn undo_at_another_node_stops_the_deletion_of_images_and_restores_everything() {
     undo_during_the_deletion_of("images");
+}
+
+/// The simulation shows that later changes wait for these records. It has no web UI.
+#[test]
+fn a_form_that_a_gateway_has_repeated_is_recorded_like_a_request_to_the_api() {
+    let site = Site::start("repeated-forms");
+    let visitor = site.visitor(0);
+    let page = visitor.submit(
+        &visitor.get("/ui/app"),
+        "/ui/-/delete",
+        &[("name", "app"), ("what", "repository")],
+    );
+    let token = token_in(&page);
+    let repeat = |path: &str, fields: &[(&str, &str)]| {
+        let budget = (
+            "roadstead-budget",
+            "deadline=25000, turn=only, pending=45000",
+        );
+        let fields = [&[("token", token.as_str()), ("name", "app")], fields].concat();
+        visitor.post(path, &fields, &[budget]);
+    };
+    let is_recorded = |change: &str| {
+        let files = site.seaweed.keys("repeated-forms/roadstead/repetitions/");
+        files.iter().any(|file| file.contains(change))
+    };
+
+    repeat("/ui/-/delete", &[("what", "repository"), ("sure", "yes")]);
+    assert!(is_recorded("-deletion-"));
+
+    let app = site.cluster.node(0).repository("app");
+    wait_for_work("the tag is gone", RESTORED_WITHIN, || {
+        app.manifest("v0-0").status == 404
+    });
+    let digest = site.images[0].root().digest.as_str();
+    repeat("/ui/-/restore", &[("tag", "v0-0"), ("digest", digest)]);
+    assert!(is_recorded("-push-"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderMap, Response, StatusCode, header};
@@ -11,7 +12,14 @@ use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget, run_request};
 
 use crate::error::{ErrorResponse, RETRY_AFTER};
-use crate::request::RequestContext;
+use crate::request::{ApiRequest, RequestContext};
+
+impl ApiRequest {
+    /// For how long an attempt of this request at another node may still take effect.
+    pub fn pending_attempt(&self) -> Duration {
+        AttemptBudget::read(&self.headers).map_or(Duration::ZERO, |budget| budget.pending)
+    }
+}
 
 /// A request until its response begins, or its client leaves.
 struct RunningRequest<'a> {

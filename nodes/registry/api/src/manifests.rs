@@ -1,7 +1,6 @@
 //! `/v2/<name>/manifests/<reference>`.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
@@ -10,7 +9,6 @@ use roadstead_content::{
     Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, RepeatedChange,
     StoredManifest, refuse_abandoned,
 };
-use roadstead_http_server::AttemptBudget;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
@@ -76,10 +74,8 @@ async fn delete(
     let content = &api.registry.content;
     let origin = &request.origin(Cause::Deletion);
     let tags = &content.tags;
-    let pending = pending_attempt(request);
-    tags.record_repetition(name, RepeatedChange::Deletion, pending)
+    tags.admit_deletion(name, origin.client.as_ref(), request.pending_attempt())
         .await?;
-    tags.admit_deletion(name, origin.client.as_ref()).await?;
 
     match reference {
         Reference::Digest(digest) => {
@@ -90,11 +86,6 @@ async fn delete(
         }
     }
     Ok(empty(StatusCode::ACCEPTED))
-}
-
-/// For how long an attempt of this request at another node may still take effect.
-fn pending_attempt(request: &ApiRequest) -> Duration {
-    AttemptBudget::read(&request.headers).map_or(Duration::ZERO, |budget| budget.pending)
 }
 
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
@@ -280,7 +271,7 @@ async fn put(
     };
     let pushed = store_manifest(api, request, push, &all_tags).await?;
     let service = &api.registry.content.tags;
-    let pending = pending_attempt(request);
+    let pending = request.pending_attempt();
     Box::pin(service.record_repetition(name, RepeatedChange::Push, pending)).await?;
 
     let mut response = location::created(request, name, "manifests", &pushed.digest);

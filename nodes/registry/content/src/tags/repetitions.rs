@@ -46,8 +46,8 @@ pub(crate) struct Repetition {
 }
 
 impl Tags {
-    /// Records a change whose earlier attempt may take effect for this long: a deletion before it begins, and a push before its
-    /// response. An earlier record would hold up the push itself.
+    /// Records a change whose earlier attempt may take effect for this long. Call it before the response. A push that is recorded
+    /// before it begins may have to wait for its own record.
     pub async fn record_repetition(
         &self,
         name: &Name,
@@ -65,11 +65,16 @@ impl Tags {
     }
 
     /// Lets a client's deletion begin once no repeated push can undo it, and only if the client has not turned to another node.
+    /// A deletion with a `pending` attempt is recorded first.
     pub async fn admit_deletion(
         &self,
         name: &Name,
         request: Option<&RequestHandle>,
+        pending: Duration,
     ) -> Result<(), RegistryError> {
+        self.record_repetition(name, RepeatedChange::Deletion, pending)
+            .await?;
+
         let repetitions = self.find_repetitions(name).await?;
         if let Some(push) = latest(&repetitions, RepeatedChange::Push) {
             Box::pin(self.outwait(name, push)).await?;

@@ -181,7 +181,11 @@ async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag
     let origin = visit.request.origin(Cause::WebDeletion);
     let service = &visit.content().tags;
     service
-        .admit_deletion(&name, origin.client.as_ref())
+        .admit_deletion(
+            &name,
+            origin.client.as_ref(),
+            visit.request.pending_attempt(),
+        )
         .await?;
     let mut view = outcome(visit, name.clone());
     for SelectedTag { tag, digest } in tags {

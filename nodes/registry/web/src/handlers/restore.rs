@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use http::StatusCode;
 use roadstead_admin::{RestoreSelection, RetentionReply};
 use roadstead_api::error;
-use roadstead_content::{Cause, Origin, RegistryError};
+use roadstead_content::{Cause, Origin, RegistryError, RepeatedChange};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
@@ -50,6 +50,10 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         };
         return Ok(super::page(&question));
     }
+
+    let tags = &visit.content().tags;
+    tags.record_repetition(&name, RepeatedChange::Push, visit.request.pending_attempt())
+        .await?;
 
     let page = format!("/{name}");
     let restoration = Arc::new(Restoration::new(visit, web, name));

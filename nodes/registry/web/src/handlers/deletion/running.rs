@@ -41,7 +41,12 @@ impl Deletion {
     ) -> Result<Self, RegistryError> {
         let origin = visit.request.origin(Cause::WebDeletion);
         let tags = &visit.content().tags;
-        tags.admit_deletion(&name, origin.client.as_ref()).await?;
+        tags.admit_deletion(
+            &name,
+            origin.client.as_ref(),
+            visit.request.pending_attempt(),
+        )
+        .await?;
         let announced = visit.api.registry.retention.begin_deletion(&name).await;
 
         Ok(Self {
