@@ -142,6 +142,19 @@ diskCache:
   # hostPath volumes, and an init container that runs as root. With "" the cache is an emptyDir: each rollout empties it.
   hostPath: /var/cache/roadstead
 
+# A CronJob that backs the storage up (docs/backup.md). Set either existingClaim or secretRef.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # The number of backups. They share their layers.
+  keep: 7
+  # A volume for the backups, which go to its directory `registry`.
+  existingClaim: ""
+  # For a bucket: a Secret with the key `target.yml`, a configuration whose section `storage` names it.
+  secretRef: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
 # The chart creates no random secrets. A name that ends with Ref is that of an existing Secret. Other values are stored in a Secret
 # of the chart.
 secrets:

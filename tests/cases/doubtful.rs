@@ -95,7 +95,7 @@ fn assert_keeps_tags(client: &Client, config: &Path) {
     let corrected = edited(config, "dryrun: true, ", "");
     assert_refused(
         roadstead(&["retention", "run", "--config"], &corrected),
-        "restart the registry",
+        "runs with other settings than this file",
     );
     roadstead(&["retention", "restore", "--config"], config).ok();
     assert_eq!(repository.tags(), ["v1", "v2"]);

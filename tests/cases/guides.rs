@@ -100,6 +100,11 @@ fn users_and_access_rules_apply() {
 }
 
 #[test]
+fn a_team_joins_and_leaves_three_running_machines() {
+    follow("teams", &["crane"], Machine::start);
+}
+
+#[test]
 fn retention_keeps_what_its_rules_say() {
     follow("retention", &["crane"], Machine::start);
 }

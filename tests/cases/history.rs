@@ -1,5 +1,6 @@
 //! `roadstead history`, and the push times that it records.
 
+mod interrupted;
 mod rows;
 
 use std::fs;

@@ -7,6 +7,7 @@ mod limits;
 mod periods;
 mod pulls;
 pub(crate) mod quotas;
+mod reload;
 pub(crate) mod runs;
 mod settings;
 mod signature_repository;

@@ -1,6 +1,7 @@
 //! Cases for buckets of S3 only. `clouds` has the cases for all object stores.
 
 mod answers;
+mod bulk;
 mod costs;
 mod credentials;
 mod degraded;

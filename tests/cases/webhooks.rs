@@ -149,3 +149,41 @@ fn no_event_overtakes_a_refused_one_at_an_ordered_endpoint() {
         has_second("/strict")
     });
 }
+
+#[test]
+fn a_header_in_a_file_is_read_for_each_delivery() {
+    let server = MockServer::start(|request| match request.header("authorization") {
+        Some("Bearer second") => Response::new(200),
+        _ => Response::new(503),
+    });
+    let home = roadstead_tests::scratch();
+    let file = home.path().join("header");
+    std::fs::write(&file, "Bearer first\n").unwrap();
+    let endpoint = format!(
+        "{{name: ci, url: '{}/ci', timeout: 30s, backoff: 100ms, headerfiles: {{Authorization: '{}'}}}}",
+        server.url(),
+        file.display()
+    );
+    let (registry, _debug) = start(Options::default(), &endpoint);
+    let has_sent = |value: &str| {
+        let requests = server.requests_to("/ci");
+        requests
+            .iter()
+            .any(|request| request.header("authorization") == Some(value))
+    };
+
+    push(&registry);
+    wait_until("the first value is sent", DEADLINE, || {
+        has_sent("Bearer first")
+    });
+    std::fs::write(&file, "Bearer second\n").unwrap();
+    wait_until("the second value is sent", DEADLINE, || {
+        has_sent("Bearer second")
+    });
+    assert!(!registry.log().contains("Bearer"));
+
+    std::fs::write(&file, "").unwrap();
+    let check = roadstead_tests::registry::command().args(["check", "--connect"]);
+    let printed = check.arg(registry.config()).fails().printed();
+    assert!(printed.contains("header is empty"), "{printed}");
+}

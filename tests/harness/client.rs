@@ -25,6 +25,7 @@ pub struct Client {
     agent: ureq::Agent,
     base: String,
     is_unrelayed: bool,
+    authorization: Option<String>,
 }
 
 /// A request that is being built.
@@ -75,6 +76,7 @@ impl Client {
             agent: how(config).build().into(),
             base: base.to_owned(),
             is_unrelayed: false,
+            authorization: None,
         }
     }
 
@@ -90,6 +92,13 @@ impl Client {
         self
     }
 
+    /// Sends this header with each request.
+    #[must_use]
+    pub fn authorized(mut self, authorization: String) -> Self {
+        self.authorization = Some(authorization);
+        self
+    }
+
     /// Starts a request for `target`: a path, or an absolute URL as in a `Location`.
     pub fn call(&self, method: &str, target: &str) -> Call {
         let url = if target.starts_with('/') {
@@ -100,6 +109,9 @@ impl Client {
         let mut request = Request::builder().method(method).uri(&url);
         if self.is_unrelayed {
             request = request.header("roadstead-budget", "deadline=25000, turn=only");
+        }
+        if let Some(authorization) = &self.authorization {
+            request = request.header("authorization", authorization);
         }
         Call {
             agent: self.agent.clone(),

@@ -216,6 +216,17 @@ impl Registry {
         self.home.path().join("config.yml")
     }
 
+    /// The configuration for a command that finds no socket of this registry, and so has to reach it through its bucket.
+    pub fn config_at_another_machine(&self) -> PathBuf {
+        let config = std::fs::read_to_string(self.config()).expect("the configuration");
+        let directory = self.home.path().join("elsewhere");
+        let file = directory.with_extension("yml");
+
+        let own = format!("{config}\nmetadata: {{dir: {}}}\n", directory.display());
+        std::fs::write(&file, own).expect("a configuration file");
+        file
+    }
+
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }

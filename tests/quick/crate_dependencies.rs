@@ -33,35 +33,42 @@ const ALLOWED: &str = "
     cache: config oci telemetry
     auth: config http-client oci pem
     webhooks: config http-client oci storage-driver
-    repository: machine oci storage-driver
+    repository: config machine oci storage-driver tag-rules
     tag-rules: config oci
     upstream: config http-client oci
     verify: config oci repository storage-driver
-    content: auth cache config disk-cache webhooks http-server metadata-client oci redirects repository sharing storage-driver tag-rules telemetry verify
-    last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
+    storage-state: metadata-client oci storage-driver
+    journal: config machine oci repository storage-driver verify webhooks
+    pulls: auth config journal metadata-client oci repository storage-driver
+    images: cache config http-server journal metadata-client oci pulls repository sharing storage-driver tag-rules
+    quotas: config images metadata-client oci repository storage-driver storage-state tag-rules telemetry
+    commands: oci
+    content: auth cache config disk-cache http-server images journal metadata-client oci pulls quotas redirects repository sharing storage-driver storage-state tag-rules telemetry verify webhooks
+    last-known: cache config content disk-cache images metadata-client oci repository storage-driver telemetry
     tokens: auth config metadata-client oci storage-driver telemetry
-    mirror: config content http-server metadata-client oci repository storage-driver telemetry upstream
-    replication: auth cache config content http-server tokens metadata-client mirror oci repository storage-driver tag-rules upstream verify
-    archive: config content http-server oci repository storage-driver tag-rules
-    admin: archive config content metadata-client mirror oci replication repository storage-driver verify
-    gc: admin config content webhooks machine metadata-client mirror oci repository storage-driver telemetry
-    retention: admin config content metadata-client oci replication repository storage-driver tag-rules telemetry
-    jobs: admin archive content gc metadata-client mirror oci replication retention storage-driver telemetry verify
-    api: admin admission auth config content webhooks http-server jobs last-known tokens metadata-client mirror oci replication repository retention sharing storage-driver tag-rules telemetry
-    web: admin admission api auth config content http-server tokens metadata-client mirror oci replication repository retention storage-driver tag-rules telemetry
-    server: acme admin api auth cache clouds config content disk-cache webhooks gateway http-client http-server jobs listen tokens metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
+    mirror: commands config content http-server images metadata-client oci pulls repository storage-driver telemetry upstream
+    replication: auth cache commands config content http-server images journal metadata-client mirror oci quotas repository storage-driver tag-rules tokens upstream verify
+    archive: commands config content http-server images journal oci repository storage-driver tag-rules
+    backup: config journal oci repository storage-driver verify
+    admin: commands config content images metadata-client oci repository storage-driver storage-state verify
+    gc: admin config content journal machine metadata-client mirror oci quotas repository storage-driver telemetry webhooks
+    retention: admin config content images journal metadata-client oci quotas replication repository storage-driver tag-rules telemetry
+    jobs: admin archive content gc journal metadata-client mirror oci quotas replication repository retention storage-driver storage-state telemetry verify
+    api: admin admission auth commands config content http-server images jobs journal last-known metadata-client mirror oci replication repository retention sharing storage-driver storage-state tag-rules telemetry tokens webhooks
+    web: admin admission api auth config content http-server images journal metadata-client mirror oci quotas replication repository retention storage-driver tag-rules telemetry tokens
+    server: acme admin api auth cache clouds config content disk-cache gateway http-client http-server jobs listen metadata-client metadata-server mirror objects oci pem pulls redirects replication s3 sharing storage-driver storage-state telemetry tokens verify web webhooks
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
-    roadstead: admin archive auth check config content http-client last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
+    roadstead: admin archive auth backup check commands config content http-client images journal last-known listen metadata-client mirror objects oci quotas replication repository retention server storage-driver storage-state tag-rules telemetry tokens verify
     gateway: admission config dialler http-client http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
     features: storage-driver
-    fuzz: archive config content metadata-client oci replication storage-driver
+    fuzz: archive commands config content images metadata-client oci replication storage-driver
     mock-http:
     model:
     models: machine oci replication
     seeded:
-    simulation: admin config content dialler gateway http-client http-server metadata-client metadata-server model objects oci replication repository retention seeded server storage-driver
+    simulation: admin config content dialler gateway http-client http-server journal metadata-client metadata-server model objects oci quotas replication repository retention seeded server storage-driver
     tests: config metadata-client mock-http oci powercut
 ";
 

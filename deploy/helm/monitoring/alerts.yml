@@ -115,6 +115,14 @@ groups:
           summary: "The certificate {{ $labels.certificate }} expires in {{ $value | humanizeDuration }}"
           description: Its renewal has failed, or nothing renews it.
 
+      - alert: RoadsteadRobotTokenExpires
+        expr: min by (namespace, job) (roadstead_token_next_expiry_timestamp_seconds{kind="robot"}) - time() < 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The access token of a robot expires in {{ $value | humanizeDuration }}"
+          description: "`roadstead token list` shows which one. Renew it and update its clients, or revoke it."
+
       - alert: RoadsteadNotificationsWait
         expr: min_over_time(registry_notifications_pending_total[15m]) > 100
         labels: {severity: warning}

@@ -95,6 +95,9 @@
 - {name: tls, mountPath: /etc/ssl/docker}
 {{- end }}
 {{- end }}
+{{- if (include "roadstead.passwordFiles" . | fromJson).sources }}
+- {name: passwords, mountPath: /etc/roadstead/passwords}
+{{- end }}
 {{- if include "roadstead.googleKey" . }}
 - {name: google, mountPath: /etc/roadstead/google}
 {{- end }}
@@ -131,6 +134,12 @@
 {{- if and .Values.tlsSecretName (not .Values.cluster.enabled) }}
 - name: tls
   secret: {secretName: {{ quote .Values.tlsSecretName }}}
+{{- end }}
+{{- with (include "roadstead.passwordFiles" . | fromJson).sources }}
+- name: passwords
+  projected:
+    sources:
+      {{- toYaml . | nindent 6 }}
 {{- end }}
 {{- if include "roadstead.googleKey" . }}
 - name: google

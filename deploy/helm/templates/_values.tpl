@@ -6,7 +6,7 @@ Helm promises no order of templates.
 {{- if not .Values.prepared -}}
   {{- $values := .Values -}}
   {{- include "roadstead.dropEmptyKeys" $values -}}
-  {{- range $path := list "image" "cluster.members.persistence" "cluster.members.configData" "cluster.members.resources" "cluster.gateways.autoscaling" "cluster.gateways.configData" "cluster.gateways.resources" "autoscaling" "podDisruptionBudget" "persistence" "diskCache" "secrets.s3" "secrets.azure" "secrets.gcs" "service" "ingress" "httpRoute" "networkPolicy" "metrics.serviceMonitor" "metrics.prometheusRule" "metrics.dashboard" "serviceAccount" "resources" "securityContext" "containerSecurityContext" "deployment" "proxy" "garbageCollect" "updateStrategy" "configData.http.debug.prometheus" "configData.storage" -}}
+  {{- range $path := list "image" "cluster.members.persistence" "cluster.members.configData" "cluster.members.resources" "cluster.gateways.autoscaling" "cluster.gateways.configData" "cluster.gateways.resources" "autoscaling" "podDisruptionBudget" "persistence" "diskCache" "backup" "secrets.s3" "secrets.azure" "secrets.gcs" "service" "ingress" "httpRoute" "networkPolicy" "metrics.serviceMonitor" "metrics.prometheusRule" "metrics.dashboard" "serviceAccount" "resources" "securityContext" "containerSecurityContext" "deployment" "proxy" "garbageCollect" "updateStrategy" "configData.http.debug.prometheus" "configData.storage" -}}
     {{- $section := $values -}}
     {{- range $key := splitList "." $path -}}
       {{- $section = get (set $section $key (get $section $key | default dict)) $key -}}

@@ -42,7 +42,7 @@ spec:
     matchLabels: {app: {{ quote $name }}}
   template:
     metadata:
-      {{- include "roadstead.podMetadata" (list . $name .Values (print (include "roadstead.config.registry" .) (include "roadstead.secretData" .))) | nindent 6 }}
+      {{- include "roadstead.podMetadata" (list . $name .Values (include "roadstead.readAtStart" .)) | nindent 6 }}
     spec:
       {{- with .Values.serviceAccount }}
       {{- if or .create .name }}
@@ -52,7 +52,8 @@ spec:
       {{- include "roadstead.pod" (list . $name .Values) | nindent 6 }}
       # Longer than http.lameduck (8 s, since /readyz is asked) and http.draintimeout together.
       terminationGracePeriodSeconds: {{ dig "terminationGracePeriodSeconds" 75 (pick .Values "terminationGracePeriodSeconds") }}
-      {{- $env := include "roadstead.registry.env" . | trim }}
+      {{- $variables := (include "roadstead.passwordFiles" . | fromJson).variables }}
+      {{- $env := ternary "" (toYaml $variables) (empty $variables) }}
       {{- $mounts := include "roadstead.registry.mounts" . | trim }}
       {{- if or $cluster .Values.initContainers }}
       initContainers:

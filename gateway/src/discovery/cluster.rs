@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{ExpectedStatus, GatewaySettings};
 use roadstead_metadata_client::{ClusterView, KnownView, Node, RemoteMetadata};
-use roadstead_util::{FailureStreak, Supervisor};
+use roadstead_util::{FailureStreak, Supervisor, Worker};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -239,17 +239,18 @@ impl ClusterNodes {
         if let Some(last) = NodeList::decode(&saved, &self.members) {
             self.update(|known| known.suggest(last, "metadata.dir"));
         }
-        let failures = FailureStreak::default();
+
+        let worker = Worker::new(
+            "node list",
+            "could not save the node list for a start without the metadata service",
+        );
         loop {
             let list = self.known().to_save();
             let content = list.map(|list| list.encode(&self.members));
-            if let Some(content) = content.filter(|content| *content != saved) {
-                let written = file.write(content.clone()).await;
-                if let Some(error) = failures.first(&written) {
-                    tracing::warn!(%error, "could not save the node list for a start without the metadata service");
-                } else if written.is_ok() {
-                    saved = content;
-                }
+            if let Some(content) = content.filter(|content| *content != saved)
+                && worker.attempt(file.write(content.clone())).await.is_ok()
+            {
+                saved = content;
             }
             let changed = self.knowledge.changed.notified();
             let _unchanged = tokio::time::timeout(POLL_INTERVAL, changed).await;

@@ -1,7 +1,7 @@
 //! The secrets that checks send to other servers, whose errors may repeat them.
 
 use roadstead_config::{
-    AzureCredentials, Config, DriverKind, MirrorCredentials, RedisServers, Secret,
+    AzureCredentials, Config, DriverKind, MirrorCredentials, RedisServers, Secret, SecretSource,
 };
 
 /// A shorter value is also a part of ordinary words, and hiding it there would reveal it.
@@ -12,7 +12,8 @@ pub(crate) fn of(config: &Config) -> Vec<&str> {
     match &config.storage.driver {
         DriverKind::S3(s3) => {
             if let Some(keys) = &s3.credentials {
-                all.extend([&keys.access_key, &keys.secret_key]);
+                all.extend(keys.access_key.written());
+                all.extend(keys.secret_key.written());
                 all.extend(&keys.session_token);
             }
         }
@@ -34,7 +35,8 @@ pub(crate) fn of(config: &Config) -> Vec<&str> {
     let mirrors = config.proxy.iter().chain(&config.mirrors);
     for mirror in mirrors.chain(peers.map(|peer| &peer.remote)) {
         if let MirrorCredentials::Password {
-            password: secret, ..
+            password: SecretSource::Written(secret),
+            ..
         }
         | MirrorCredentials::IdentityToken(secret) = &mirror.credentials
         {

@@ -10,7 +10,7 @@ use roadstead_config::{
     CacheKind, CertificateSource, Config, Endpoint, LetsEncryptSettings, MirrorSettings,
     RedisSettings,
 };
-use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust, reach};
+use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust, reach, read_secret};
 use roadstead_upstream::{LoginTrial, PullError, UpstreamRegistry};
 use serde_json::Value;
 
@@ -194,6 +194,13 @@ pub(crate) async fn webhooks(config: &Config, limit: Duration) -> Vec<Finding> {
 
 async fn webhook(endpoint: &Endpoint, options: &ClientOptions, limit: Duration) -> Checked {
     const SETTING: &str = "the endpoint's url";
+    for (name, path) in &endpoint.header_files {
+        let remedy = format!("write the value of the header {name} into that file, on one line");
+        read_secret(path)
+            .await
+            .or_else(|error| failed(error, remedy))?;
+    }
+
     let url = parse_url(endpoint.url.as_str(), SETTING)?;
     let (server, reached) = (origin(&url), within(limit, reach(options, url.uri())).await);
     reached.or_else(|error| not_reached(&server, &error, SETTING))?;

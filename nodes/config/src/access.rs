@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_oci::Name;
+
 use crate::auth::{self, AuthSettings, Jwks};
 use crate::oidc::{IssuerConnection, OIDC_PREFIX};
 use crate::reader::{SettingReader, texts};
 use crate::scalar::{self, InvalidValue};
 use crate::{patterns, suggest, url};
+
+/// Begins the name of a robot as a user. No user of an htpasswd file has a colon in the name.
+pub const ROBOT_PREFIX: &str = "robot:";
 
 /// Settings under `access`. Actions that no rule allows are denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,13 +29,15 @@ pub struct AccessRule {
     /// `repositories` (list of globs): repositories of the rule. Required, except for `catalog` alone.
     pub repositories: Vec<String>,
     /// `users` (list of names): users of the rule; with `oidc:` before a name, [of the OIDC
-    /// provider](single-sign-on.md#users-and-groups).
+    /// provider](single-sign-on.md#users-and-groups); with `robot:`, [a robot](tokens.md#robots-in-access-rules).
+    /// `admins` (list of names): users who get the action `admin` in the rule's repositories. They become a rule of their
+    /// own.
     pub users: Vec<String>,
     /// `groups` (list of names): groups of the rule, from `access.groups` or with `oidc:`.
     pub groups: Vec<String>,
     /// `anonymous` (boolean): also for clients without a login. Default: false.
     pub anonymous: bool,
-    /// `actions` (list of words): `pull`, `push`, `delete`, `catalog`; `*` for these four; `admin` for administrators. Required. Each once.
+    /// `actions` (list of words): `pull`, `push`, `delete`, `catalog`; `*` for these four; `audit` for auditors; `admin` for administrators. Required. Each once.
     pub actions: Vec<AccessAction>,
 }
 
@@ -68,7 +75,9 @@ pub enum AccessAction {
     Delete,
     /// List the repositories.
     Catalog,
-    /// Administer the registry, also with a token.
+    /// See who changed a tag, and its former images.
+    Audit,
+    /// Administer the repositories; with all of them, the registry.
     Admin,
 }
 
@@ -77,11 +86,12 @@ impl AccessAction {
     const ALL: [Self; 4] = [Self::Pull, Self::Push, Self::Delete, Self::Catalog];
 
     /// An administrator can create a robot with any rights, so `admin` includes them all.
-    const OF_ADMIN: [Self; 5] = [
+    const OF_ADMIN: [Self; 6] = [
         Self::Pull,
         Self::Push,
         Self::Delete,
         Self::Catalog,
+        Self::Audit,
         Self::Admin,
     ];
 
@@ -98,6 +108,7 @@ impl AccessAction {
             Self::Push => "push",
             Self::Delete => "delete",
             Self::Catalog => "*",
+            Self::Audit => "audit",
             Self::Admin => "admin",
         }
     }
@@ -109,6 +120,7 @@ const ACTIONS: &[(&str, &[AccessAction])] = &[
     ("delete", &[AccessAction::Delete]),
     ("catalog", &[AccessAction::Catalog]),
     ("*", &AccessAction::ALL),
+    ("audit", &[AccessAction::Pull, AccessAction::Audit]),
     ("admin", &AccessAction::OF_ADMIN),
 ];
 
@@ -116,6 +128,18 @@ const WRITE_ACTIONS: &str = "write some of pull, push, delete, catalog, or *";
 const WRITE_GLOBS: &str = "write globs, as in [\"team/**\"]";
 
 impl AccessSettings {
+    /// Whether a rule names this robot, or a group with it.
+    pub fn names_robot(&self, name: &str) -> bool {
+        let user = format!("{ROBOT_PREFIX}{name}");
+        self.rules.iter().any(|rule| {
+            let mut groups = rule
+                .groups
+                .iter()
+                .filter_map(|group| self.groups.get(group));
+            rule.users.contains(&user) || groups.any(|members| members.contains(&user))
+        })
+    }
+
     /// Whether the key is missing, or has only `blocked` below it.
     pub(crate) fn is_absent(reader: &SettingReader<'_>) -> bool {
         let only_blocks = matches!(reader.entries("access"), [(name, _)] if name == "blocked");
@@ -140,7 +164,22 @@ impl AccessSettings {
         }
         let access = &mut reader.below("access");
         let groups = groups(access);
-        let rules = access.each("rules", |rule| Some(AccessRule::read(rule, &groups)));
+
+        // Those of `admins` come last, so that the written rules keep their numbers.
+        let mut of_admins = Vec::new();
+        let mut rules = access.each("rules", |rule| {
+            let others = ["users", "groups", "anonymous", "actions"];
+            if rule.is_set("admins") && !others.iter().any(|key| rule.is_set(key)) {
+                let repositories = patterns::of_access_rule(rule);
+                return AccessRule::of_admins(rule, repositories);
+            }
+
+            let read = AccessRule::read(rule, &groups);
+            of_admins.extend(AccessRule::of_admins(rule, read.repositories.clone()));
+            Some(read)
+        });
+        rules.append(&mut of_admins);
+
         let identities = access.each("identities", IdentityRule::read);
         if access.items("rules").is_empty() && access.items("identities").is_empty() {
             access.missing("rules", "without rules every request would be denied");
@@ -196,16 +235,11 @@ impl AccessRule {
             rule.mistake("repositories", reason);
         }
 
-        check_admin(rule, &read.actions, &read.repositories);
         if read.anonymous && read.actions.contains(&AccessAction::Admin) {
             rule.mistake("actions", "admin needs a login; remove it, or anonymous");
         }
 
-        if read
-            .users
-            .iter()
-            .any(|user| user.trim_start_matches(OIDC_PREFIX) == "*")
-        {
+        if read.users.iter().any(|user| is_everyone(user)) {
             warn_of_admin_for_all(rule, &read.actions);
         }
 
@@ -215,6 +249,30 @@ impl AccessRule {
             rule.warning("", "allows requests without a password to write");
         }
         read
+    }
+
+    /// The rule that `admins` stands for.
+    fn of_admins(rule: &mut SettingReader<'_>, repositories: Vec<String>) -> Option<Self> {
+        let users = subjects(rule, "admins", user);
+        if users.is_empty() {
+            return None;
+        }
+
+        // A rule without repositories applies to all.
+        if repositories.is_empty() {
+            let reason = "needs repositories, as in [\"team/**\"]";
+            rule.mistake("admins", reason);
+        }
+        if users.iter().any(|user| is_everyone(user)) {
+            warn_of_admin_for_all(rule, &AccessAction::OF_ADMIN);
+        }
+
+        Some(Self {
+            repositories,
+            users,
+            actions: AccessAction::OF_ADMIN.to_vec(),
+            ..Self::default()
+        })
     }
 }
 
@@ -260,7 +318,6 @@ impl IdentityRule {
         if actions.is_empty() {
             rule.missing("actions", WRITE_ACTIONS);
         }
-        check_admin(rule, &actions, &repositories);
         if claims
             .values()
             .all(|pattern| pattern.trim_matches('*').is_empty())
@@ -277,15 +334,6 @@ impl IdentityRule {
             repositories,
             actions,
         })
-    }
-}
-
-/// A rule that seems to name a team's administrator must not hand over the whole registry.
-fn check_admin(rule: &mut SettingReader<'_>, actions: &[AccessAction], repositories: &[String]) {
-    if actions.contains(&AccessAction::Admin) && repositories.iter().any(|pattern| pattern != "**")
-    {
-        let reason = "admin applies to the whole registry; write repositories: [\"**\"], or the action * for only these repositories";
-        rule.mistake("actions", reason);
     }
 }
 
@@ -336,8 +384,36 @@ fn is_of_provider(text: &str) -> bool {
         .is_some_and(|name| !name.is_empty())
 }
 
-/// A user of the OIDC provider, or a name that a client can send: RFC 7617 ends it at the first colon.
+fn robot(name: &str) -> Result<(), InvalidValue> {
+    if is_token_name(name) {
+        return Ok(());
+    }
+    Err(InvalidValue::new(
+        "is not a robot's name; write it as in robot:ci or robot:team/ci, without patterns and without the number of a renewal",
+    ))
+}
+
+/// Whether an access token can have this name. That of a robot may begin with a namespace and a slash.
+pub fn is_token_name(name: &str) -> bool {
+    const LONGEST: usize = 64;
+
+    let (namespace, own) = match name.rsplit_once('/') {
+        Some((namespace, own)) => (Some(namespace), own),
+        None => (None, name),
+    };
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+
+    name.len() <= LONGEST
+        && !own.is_empty()
+        && own.chars().all(is_plain)
+        && namespace.is_none_or(|namespace| namespace.parse::<Name>().is_ok())
+}
+
+/// A robot, a user of the OIDC provider, or a name that a client can send: RFC 7617 ends it at the first colon.
 fn user(text: &str) -> Result<String, InvalidValue> {
+    if let Some(name) = text.strip_prefix(ROBOT_PREFIX) {
+        return robot(name).map(|()| text.to_owned());
+    }
     if text.contains(':') && !is_of_provider(text) || text.contains(char::is_control) {
         return Err(InvalidValue::new(
             "is not a user's name: it holds a colon or a control character",

@@ -1,5 +1,7 @@
 //! Additional HTTP headers: a map from names to lists of values.
 
+use std::path::PathBuf;
+
 use crate::reader::{self, LocatedText, SettingReader};
 use crate::scalar::InvalidValue;
 use crate::secret::Secret;
@@ -29,6 +31,18 @@ pub(crate) fn read_secret(reader: &mut SettingReader<'_>, key: &str) -> Vec<(Str
         .into_iter()
         .map(|(name, values)| (name, hide(values)))
         .collect()
+}
+
+/// Headers whose values are in files.
+pub(crate) fn read_files(reader: &mut SettingReader<'_>, key: &str) -> Vec<(String, PathBuf)> {
+    let files = reader.each_entry(key, |name, file| {
+        if header_name(name).is_err() {
+            file.mistake("", "is not the name of a header");
+        }
+        let path = file.required_path("", "write the path of the file with the header's value")?;
+        Some((name.to_owned(), path))
+    });
+    files.into_iter().flatten().collect()
 }
 
 /// RFC 9110, section 5.6.2: a token.

@@ -34,6 +34,7 @@ mod notifications;
 mod oidc;
 mod omitted;
 mod patterns;
+mod policy;
 mod quota;
 mod reader;
 mod redis;
@@ -56,7 +57,9 @@ use std::path::PathBuf;
 
 use yaml::{address, node, pasted, scalar, suggest, url};
 
-pub use access::{AccessAction, AccessRule, AccessSettings, IdentityRule};
+pub use access::{
+    AccessAction, AccessRule, AccessSettings, IdentityRule, ROBOT_PREFIX, is_token_name,
+};
 pub use address::{HostPort, HostPortError, ListenAddr};
 pub use auth::{AuthSettings, Jwks, TokenSettings};
 pub use azure::{AzureCredentials, AzureSettings};
@@ -94,7 +97,7 @@ pub use notifications::{Endpoint, EventAction, NotificationSettings};
 pub use oidc::{IssuerConnection, OIDC_PREFIX, OidcClientAuth, OidcSettings};
 pub use omitted::OmittedSettings;
 pub use patterns::as_expressions;
-pub use quota::QuotaSettings;
+pub use quota::{QuotaRules, QuotaSettings};
 pub use redis::{
     RedisCredentials, RedisIdentity, RedisServers, RedisSettings, RedisTimeouts, RedisTls,
 };
@@ -103,7 +106,7 @@ pub use retention::{HistorySettings, KeepSettings, RetentionRule, RetentionSetti
 pub use s3::{S3Credentials, S3Encryption, S3Parts, S3Settings, S3Variants};
 pub use scalar::parse_period;
 pub use schema::{Sensitivity, Setting, is_file_content, settings};
-pub use secret::Secret;
+pub use secret::{Secret, SecretSource};
 pub use storage::{CacheKind, DriverKind, StorageSettings, UploadPurging};
 pub use suspect::{SuspectSetting, SuspectSettings};
 pub use tls::{
@@ -139,7 +142,7 @@ pub struct Config {
     pub http: HttpSettings,
     pub auth: AuthSettings,
     pub access: Option<AccessSettings>,
-    /// `access.blocked`, as of the start.
+    /// `access.blocked`.
     pub blocked: BlockedDigests,
     pub proxies: TrustedProxies,
     pub probes: ProbeSettings,
@@ -159,7 +162,7 @@ pub struct Config {
     pub validation: ValidationSettings,
     pub limits: RequestLimits,
     pub immutable: Vec<ImmutableRule>,
-    pub quotas: Vec<QuotaSettings>,
+    pub quotas: QuotaRules,
     pub retention: Option<RetentionSettings>,
     pub history: HistorySettings,
     pub gc: GcSettings,
@@ -396,7 +399,7 @@ impl Config {
             validation: ValidationSettings::read(reader),
             limits: RequestLimits::read(reader),
             immutable: ImmutableRule::read_all(reader),
-            quotas: QuotaSettings::read_all(reader),
+            quotas: QuotaRules::read(reader),
             retention: RetentionSettings::read(reader, &history),
             history,
             gc: GcSettings::read(reader),

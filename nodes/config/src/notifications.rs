@@ -1,6 +1,7 @@
 //! `notifications`: HTTP endpoints that receive events of pushes, pulls and deletions.
 
 use std::collections::HashSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
@@ -38,6 +39,9 @@ pub struct Endpoint {
     pub url: HttpUrl,
     /// `headers` (map of lists): added to the requests; never logged.
     pub headers: Vec<(String, Vec<Secret>)>,
+    /// `headerfiles` (map of paths): Roadstead only; further headers, each with the [file](security.md#secrets-in-files)
+    /// that has its value.
+    pub header_files: Vec<(String, PathBuf)>,
     /// `timeout` (duration): time for an answer. Default: `1s`, also for 0 or less.
     pub timeout: Duration,
     /// `threshold` (number): successive failures before a pause. Default: 10, also for 0 or less.
@@ -151,6 +155,7 @@ impl Endpoint {
         }
         let name = endpoint.text("name");
         let headers = headers::read_secret(endpoint, "headers");
+        let header_files = headers::read_files(endpoint, "headerfiles");
         let timeout = endpoint.read("timeout", second_by_default);
         let threshold = endpoint.read("threshold", |text| scalar::count_or(text, THRESHOLD));
         let backoff = endpoint.read("backoff", second_by_default);
@@ -169,6 +174,7 @@ impl Endpoint {
             name,
             url: url?,
             headers,
+            header_files,
             timeout: timeout.unwrap_or(SECOND),
             threshold: threshold.unwrap_or(THRESHOLD),
             backoff: backoff.unwrap_or(SECOND),

@@ -1,6 +1,6 @@
 //! Patterns for repositories and tags, and those that cannot mean what their author meant.
 
-use roadstead_oci::{GlobKind, Globs, Name, Tag, is_name_pattern};
+use roadstead_oci::{GlobKind, Globs, Name, Tag, covers, is_name_pattern};
 
 use crate::reader::{SettingReader, texts};
 use crate::scalar::InvalidValue;
@@ -34,9 +34,31 @@ pub(crate) fn of_pull_rule(rule: &mut SettingReader<'_>) -> (Vec<String>, Vec<St
     (repositories, strict(rule, "tags", PatternKind::Tags))
 }
 
-/// `except` of a rule in `immutable` with these `tags`.
+/// `exceptrepositories` of a rule in `retention` with these `repositories`.
+pub(crate) fn except_repositories(
+    rule: &mut SettingReader<'_>,
+    repositories: &[String],
+) -> Vec<String> {
+    let except = strict(rule, "exceptrepositories", PatternKind::Repositories);
+    let is_excepted = |pattern: &&String| except.iter().any(|outer| covers(outer, pattern));
+    if let Some(pattern) = repositories.iter().find(is_excepted) {
+        let reason =
+            format!("excepts all repositories that {pattern:?} matches; write narrower patterns");
+        rule.mistake("exceptrepositories", reason);
+    }
+    except
+}
+
+/// `except` of a rule in `immutable` or `retention` with these `tags`.
 pub(crate) fn except(rule: &mut SettingReader<'_>, tags: &[String]) -> Vec<String> {
-    let except = strict(rule, "except", PatternKind::Tags);
+    let except = texts(rule, "except", |text| {
+        if text.contains('/') {
+            return Err(InvalidValue::new(
+                "matches no tag; a retention rule leaves out repositories with exceptrepositories",
+            ));
+        }
+        PatternKind::Tags.parse(text, false)
+    });
     let excepted = Globs::new(GlobKind::Tag, &except);
     // Only a star matches a star.
     if let Some(pattern) = tags.iter().find(|it| excepted.matches(it)) {

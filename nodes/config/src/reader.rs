@@ -11,7 +11,7 @@ use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::scalar::{self, InvalidValue};
 use crate::schema;
-use crate::secret::Secret;
+use crate::secret::{Secret, SecretSource};
 use crate::suspect::StrictSection;
 
 /// The minimum length of a shared secret, in bytes: a client that reaches a port can guess short ones.
@@ -260,6 +260,21 @@ impl<'a> SettingReader<'a> {
     pub(crate) fn secret(&mut self, key: &str) -> Option<Secret> {
         debug_assert!(schema::is_secret(&self.full(key)), "{key} can be shown");
         self.text(key).map(Secret::from)
+    }
+
+    /// The secret of `key`, or the path of the same key with `file` at its end.
+    pub(crate) fn secret_or_file(&mut self, key: &str) -> Option<SecretSource> {
+        let file_key = format!("{key}file");
+        let written = self.secret(key);
+        let file = self.path(&file_key);
+
+        if written.is_some() && file.is_some() {
+            let reason = format!("cannot be used together with {key}; remove one of them");
+            self.mistake(&file_key, reason);
+        }
+        written
+            .map(SecretSource::Written)
+            .or_else(|| file.map(SecretSource::File))
     }
 
     /// As [`secret`](Self::secret), for a secret that must not be guessed.

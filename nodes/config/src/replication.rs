@@ -44,7 +44,7 @@ pub struct PeerSettings {
     /// The key of the entry.
     pub name: String,
     /// `remoteurl` (URL): URL of the peer. Its host name must never lead to this site. Required.
-    /// `{username,password,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in [`proxy`](#proxy)):
+    /// `{username,password,passwordfile,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in [`proxy`](#proxy)):
     /// the login at the peer, which needs the right to pull. Default: no login.
     /// `bandwidth` (size: `50MB`, `50MB/s`): bytes that the whole site copies from this peer in a second. The limit
     /// does not slow down clients' pulls. Default: no limit.

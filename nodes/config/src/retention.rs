@@ -46,18 +46,25 @@ pub struct RetentionSettings {
 }
 
 /// An item of `retention.rules`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionRule {
     /// `repositories` (list of patterns): repositories of the rule: `*` matches any text without a slash, `**` also
     /// slashes. Required.
     pub repositories: Vec<String>,
     /// `tags` (list of patterns): tags of the rule: `*` for any text. Required.
     pub tags: Vec<String>,
+    /// `except` (list of patterns): tags that this rule leaves out, such as `*-rc*`.
+    pub except: Vec<String>,
+    /// `exceptrepositories` (list of patterns): repositories that this rule leaves out, such as `*/cache`.
+    pub except_repositories: Vec<String>,
     /// `keep`: each of its criteria keeps a tag.
     pub keep: KeepSettings,
     /// `removeuntagged` (boolean): also [removes images without a tag](retention.md#freed-space) from the rule's
     /// repositories. Default: false.
     pub remove_untagged: bool,
+    /// `inuse` (duration): a [shorter `retention.inuse`](retention.md#build-caches) for the former images of the rule's
+    /// tags.
+    pub in_use: Option<Duration>,
 }
 
 /// Settings under `retention.rules[].keep`. At least one is set.
@@ -87,14 +94,15 @@ impl RetentionSettings {
         let retention = &mut reader.below("retention");
         let interval = retention.period_or("interval", INTERVAL);
         let undo = retention.period_or("undo", history.undo.unwrap_or(UNDO));
-        let rules = retention.each("rules", |rule| Some(RetentionRule::read(rule)));
+        let in_use = retention.period_or("inuse", IN_USE);
+        let rules = retention.each("rules", |rule| Some(RetentionRule::read(rule, in_use)));
         if !retention.is_set("rules") {
             retention.missing("rules", "write at least one, or remove retention");
         }
         Some(Self {
             interval: Some(interval).filter(|interval| !interval.is_zero()),
             undo,
-            in_use: retention.period_or("inuse", IN_USE),
+            in_use,
             ignore_pulls: texts(retention, "ignorepulls", scalar::text),
             rules,
         })
@@ -111,7 +119,7 @@ impl RetentionSettings {
                 always: true,
                 ..KeepSettings::default()
             },
-            remove_untagged: false,
+            ..RetentionRule::default()
         };
         Self {
             interval: None,
@@ -124,10 +132,23 @@ impl RetentionSettings {
 }
 
 impl RetentionRule {
-    fn read(rule: &mut SettingReader<'_>) -> Self {
+    fn read(rule: &mut SettingReader<'_>, longest_in_use: Duration) -> Self {
+        let repositories = patterns::repositories(rule);
+        let tags = patterns::tags(rule);
+
+        // The storage records only `retention.inuse`, so a process without this rule would end a longer period too early.
+        let in_use = rule.period("inuse", long_period);
+        if in_use > Some(longest_in_use) {
+            let reason = "is longer than retention.inuse, which a rule can only shorten; raise retention.inuse";
+            rule.mistake("inuse", reason);
+        }
+
         Self {
-            repositories: patterns::repositories(rule),
-            tags: patterns::tags(rule),
+            except: patterns::except(rule, &tags),
+            except_repositories: patterns::except_repositories(rule, &repositories),
+            repositories,
+            tags,
+            in_use,
             keep: KeepSettings::read(&mut rule.below("keep")),
             remove_untagged: rule.flag("removeuntagged"),
         }
@@ -220,13 +241,28 @@ mod tests {
                     pulled_within: None,
                     always: false,
                 },
-                remove_untagged: false,
+                ..RetentionRule::default()
             }],
         };
         assert_eq!(loaded, Some(expected));
         let loaded = load(&format!("{{interval: 0, rules: {rule}}}")).unwrap();
         assert_eq!(loaded.unwrap().interval, None);
         assert!(keep("{always: true}").unwrap().always);
+    }
+
+    #[test]
+    fn an_exception_or_a_period_that_cannot_work_is_a_mistake() {
+        for (setting, expected) in [
+            ("except: ['*/cache']", "exceptrepositories"),
+            ("except: ['*']", "excepts all tags"),
+            ("exceptrepositories: ['**']", "excepts all repositories"),
+            ("inuse: 90d", "raise retention.inuse"),
+        ] {
+            let rule =
+                format!("{{repositories: [a/**], tags: [v*], keep: {{newest: 1}}, {setting}}}");
+            let mistakes = load(&format!("{{rules: [{rule}]}}")).unwrap_err();
+            assert!(mistakes.contains(expected), "{setting}: {mistakes}");
+        }
     }
 
     #[test]

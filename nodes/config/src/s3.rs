@@ -2,7 +2,7 @@
 
 use crate::reader::{SettingReader, root_prefix};
 use crate::scalar::{self, InvalidValue};
-use crate::secret::Secret;
+use crate::secret::{Secret, SecretSource};
 
 const MIB: u64 = 1 << 20;
 /// S3's limits for the parts of a multipart upload except the last.
@@ -32,6 +32,8 @@ pub struct S3Settings {
     pub root: String,
     /// `{accesskey,secretkey,sessiontoken}` (texts): credentials. Default: [Amazon's chain](storage.md#s3-credentials).
     /// The CNCF registry does not read `sessiontoken`.
+    /// `{accesskeyfile,secretkeyfile}` (paths): Roadstead only; [files](security.md#secrets-in-files) in place of
+    /// `accesskey` and `secretkey`.
     pub credentials: Option<S3Credentials>,
     /// `skipverify` (boolean): accepts any certificate. Default: false.
     pub skip_verify: bool,
@@ -54,8 +56,8 @@ pub struct S3Settings {
 /// An access key with its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Credentials {
-    pub access_key: Secret,
-    pub secret_key: Secret,
+    pub access_key: SecretSource,
+    pub secret_key: SecretSource,
     pub session_token: Option<Secret>,
 }
 
@@ -283,7 +285,8 @@ fn storage_class(s3: &mut SettingReader<'_>) -> Option<String> {
 /// The CNCF registry ignores one key without the other.
 fn credentials(s3: &mut SettingReader<'_>) -> Option<S3Credentials> {
     let session_token = s3.secret("sessiontoken");
-    let (access_key, secret_key) = (s3.secret("accesskey"), s3.secret("secretkey"));
+    let access_key = s3.secret_or_file("accesskey");
+    let secret_key = s3.secret_or_file("secretkey");
     match (&access_key, &secret_key, &session_token) {
         (Some(_), None, _) => s3.missing("secretkey", "it belongs to the accesskey"),
         (None, Some(_), _) => s3.missing("accesskey", "it belongs to the secretkey"),

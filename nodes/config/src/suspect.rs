@@ -220,6 +220,23 @@ impl SuspectSettings {
         })
     }
 
+    /// The mistakes in these sections that `former` lacks.
+    pub(crate) fn added_to(&self, former: &Self, sections: &[StrictSection]) -> Vec<Mistake> {
+        let added = self
+            .0
+            .iter()
+            .filter(|suspect| sections.contains(&suspect.section) && !former.0.contains(suspect));
+        added.map(|suspect| suspect.mistake.clone()).collect()
+    }
+
+    /// These settings, but in `sections` those of `other`.
+    pub(crate) fn with_sections_of(&self, other: &Self, sections: &[StrictSection]) -> Self {
+        let is_replaced = |suspect: &&SuspectSetting| sections.contains(&suspect.section);
+        let kept = self.0.iter().filter(|suspect| !is_replaced(suspect));
+        let taken = other.0.iter().filter(is_replaced);
+        Self(kept.chain(taken).cloned().collect())
+    }
+
     pub(crate) fn has(&self, section: StrictSection) -> bool {
         self.0.iter().any(|it| it.section == section)
     }

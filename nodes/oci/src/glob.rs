@@ -23,7 +23,7 @@ pub enum GlobKind {
 }
 
 /// Patterns that are compiled together: a text is matched against all of them at once.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Globs(RegexSet);
 
 impl Globs {
@@ -56,6 +56,33 @@ impl Globs {
 pub fn is_name_pattern(pattern: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-/*".contains(&b);
     !pattern.is_empty() && !pattern.contains("***") && pattern.bytes().all(is_allowed)
+}
+
+/// Whether each repository name that matches the pattern `inner` also matches `outer`. A rare false "no" is possible, and never a
+/// false "yes".
+pub fn covers(outer: &str, inner: &str) -> bool {
+    const TWO_STARS: u8 = 0;
+    let parts = |pattern: &str| pattern.replace("**", "\0").into_bytes();
+    let inner = parts(inner);
+
+    // `reached[i]`: the parts of `outer` so far cover the first `i` parts of `inner`.
+    let mut reached = vec![false; inner.len() + 1];
+    reached[0] = true;
+    for part in parts(outer) {
+        let is_star = matches!(part, b'*' | TWO_STARS);
+        let mut next = vec![false; reached.len()];
+        next[0] = is_star && reached[0];
+
+        for (i, own) in inner.iter().enumerate() {
+            next[i + 1] = match part {
+                TWO_STARS => reached[i + 1] || next[i],
+                b'*' => reached[i + 1] || (next[i] && !matches!(*own, b'/' | TWO_STARS)),
+                byte => reached[i] && *own == byte,
+            };
+        }
+        reached = next;
+    }
+    reached[inner.len()]
 }
 
 impl GlobKind {

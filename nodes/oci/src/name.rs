@@ -26,6 +26,21 @@ impl Name {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// The first component: `team` for `team/tools/lint`, and for `team`.
+    #[must_use]
+    pub fn namespace(&self) -> Self {
+        match self.0.split_once('/') {
+            Some((first, _rest)) => Self(first.into()),
+            None => self.clone(),
+        }
+    }
+
+    /// Whether this is `prefix`, or a name below it.
+    pub fn is_within(&self, prefix: &Self) -> bool {
+        let rest = self.0.strip_prefix(prefix.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
 }
 
 impl FromStr for Name {

@@ -61,7 +61,7 @@ impl FromStr for Tag {
 }
 
 /// The tag or digest in a request for a manifest.
-#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Reference {
     Tag(Tag),
     Digest(Digest),

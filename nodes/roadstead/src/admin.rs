@@ -32,20 +32,22 @@ pub(crate) enum Endpoint {
 pub(crate) enum Access {
     Read,
     Write,
+    /// A write that may wait for days. In a bucket it takes the mailbox, where it outlasts a restart of the registry.
+    Collect,
 }
 
 impl Endpoint {
     /// Tries the registry's socket, then the storage itself, then the mailbox in it. Call [`Self::close`] at the end.
     pub(crate) async fn connect(config: &Config, instance: &str, access: Access) -> Result<Self> {
         // If no registry answers, none serves this root, or the lock will report it.
-        if let Ok(client) = socket(config).await {
+        if let Ok(client) = socket(config, access).await {
             return Ok(Self::Server(client));
         }
 
         let lock = CommandLock::take(config);
         let opened = match access {
             Access::Read => Box::pin(storage::open_for_dry_run(config, instance)).await,
-            Access::Write => Box::pin(storage::open(config, instance)).await,
+            Access::Write | Access::Collect => Box::pin(storage::open(config, instance)).await,
         };
         let mut storage = match opened {
             Ok(storage) => storage,
@@ -62,7 +64,7 @@ impl Endpoint {
         match access {
             Access::Read => config.storage.read_only = true,
             // The notes beside the disk cache would not learn of the changes.
-            Access::Write => roadstead_last_known::discard_saved_links(&config),
+            Access::Write | Access::Collect => roadstead_last_known::discard_saved_links(&config),
         }
         let node = Box::pin(OfflineNode::start(&config, instance, storage)).await?;
         Ok(Self::InProcess(node, lock))
@@ -106,7 +108,7 @@ impl Endpoint {
 
 /// The registry or cluster that serves the storage, for commands that need one.
 pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
-    match socket(config).await {
+    match socket(config, Access::Write).await {
         Ok(client) => Ok(Some(client)),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             Err(error).context("run this command as the user of the registry")
@@ -115,13 +117,18 @@ pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
     }
 }
 
-/// Reaches a single registry in a directory, or the server of a full bucket. A remote command is in its server.
-async fn socket(config: &Config) -> io::Result<AdminClient> {
+/// Reaches a single registry on this machine, or a node on a full bucket. A remote command is in its server.
+async fn socket(config: &Config, access: Access) -> io::Result<AdminClient> {
     if let Some(caller) = caller::get() {
         return Ok(caller.leader());
     }
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
-        let client = Box::pin(socket_of_full_bucket(config)).await;
+        // Only the leader of a cluster takes commands, and it may be on another machine.
+        let client = if metadata::is_cluster(config) || access == Access::Collect {
+            Box::pin(socket_of_full_bucket(config)).await
+        } else {
+            socket_of_bucket(config).await
+        };
         return client.ok_or_else(|| ErrorKind::NotFound.into());
     };
     match AdminClient::connect(&roadstead_storage_driver::home(root)).await {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use roadstead_admin::{AdminCommand, Envelope, Requester};
+use roadstead_oci::NamePatterns;
 use roadstead_server::{Caller, Right, host_name};
 
 thread_local! {
@@ -47,8 +48,13 @@ pub(crate) fn has(right: Right<'_>) -> bool {
     get().is_none_or(|caller| caller.check(right).is_ok())
 }
 
+/// The repositories to which a remote command is limited, since its client administers only these.
+pub(crate) fn administered() -> Option<NamePatterns> {
+    get()?.administered().cloned()
+}
+
 /// Logs a refusal.
-pub(crate) fn permit(checked: Result<(), String>) -> Result<()> {
+pub(crate) fn permit<T>(checked: Result<T, String>) -> Result<T> {
     checked.map_err(|reason| {
         tracing::warn!(audit = "command-refused", reason, "remote command refused");
         anyhow!("denied: {reason}")

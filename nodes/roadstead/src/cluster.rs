@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
+use roadstead_commands::MirrorSpaceStatus;
 use roadstead_config::Config;
 use roadstead_metadata_client::{
     AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
     Outcome, RemoteMetadata,
 };
-use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
+use roadstead_mirror::read_mirror_space;
 use roadstead_retention::retention_differences;
 use roadstead_server::cluster_state::StoredReports;
 use roadstead_server::status::{ClusterReport, MemberAnswers};

@@ -27,8 +27,9 @@ use roadstead_util::mask_tokens;
 
 use crate::output::Output;
 use crate::{
-    archive, caller, check, cluster, configuration, garbage_collect, history, htpasswd, log,
-    mirror, probe, remote, replication, restore, retention, servers, status, token, usage, verify,
+    archive, backup, caller, check, cluster, configuration, find, garbage_collect, history,
+    htpasswd, log, mirror, probe, remote, replication, restore, retention, servers, status, token,
+    usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json, remote_capable, server};
 use sections::PROGRAM;
@@ -99,11 +100,17 @@ enum RoadsteadCommand {
     /// Also shows the state of gateways, nodes, members of the metadata service, mirrors and peers.
     #[command(args = remote_capable())]
     Status,
-    /// Show the size of each repository, and the use of quotas.
+    /// Show the size of namespaces and repositories, and quotas.
     ///
     /// Reads the storage; the registry may be running. Layers that images share count once.
     #[command(args = remote_capable())]
     Usage(usage::UsageArguments),
+    /// Find the images that contain a layer or another digest.
+    ///
+    /// Lists each image with its repository, tags, platforms and last pull. Reads the storage, and counts as no pull; the registry
+    /// may be running. Deleted images are left out, even if they can be restored.
+    #[command(args = remote_capable())]
+    Find(find::FindArguments),
     /// Show who changed or deleted each tag, when and why.
     ///
     /// Reads the storage; the registry may be running. The newest change comes first. In the table, an image's row includes its
@@ -144,6 +151,13 @@ enum RoadsteadCommand {
     /// The registry may be running. Damaged content is no longer served afterwards, and the next push replaces it.
     #[command(args = remote_capable())]
     Verify(verify::VerifyArguments),
+    /// Back up to a directory or a bucket, or restore a backup.
+    ///
+    /// The registry or cluster may be running. Only new layers are copied, and the copy is verified before it replaces the last
+    /// backup. The target is a plain storage, which Roadstead and the CNCF registry can serve. The command refuses to replace the
+    /// backup of another storage, or one with tags that have vanished without a deletion.
+    #[command(args = [config(), json()])]
+    Backup(backup::BackupArguments),
     /// Write images and signatures to an OCI layout, for an air gap.
     ///
     /// Reads the storage; the registry or cluster may be running. skopeo, oras and `roadstead import` read the layout.
@@ -359,7 +373,10 @@ fn run_parsed(parser: &Command, matches: &ArgMatches) -> ExitCode {
     // For these, the exit status 1 is a finding, so an error needs another one.
     let is_check = matches!(
         command,
-        RoadsteadCommand::Verify(_) | RoadsteadCommand::Replication(_) | RoadsteadCommand::Status
+        RoadsteadCommand::Verify(_)
+            | RoadsteadCommand::Find(_)
+            | RoadsteadCommand::Replication(_)
+            | RoadsteadCommand::Status
     );
 
     let options = CommonOptions::of(matches);
@@ -483,11 +500,13 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Token { command } => token::run(command, path, output),
         C::Status => status::run(path, output),
         C::Usage(arguments) => usage::run(&arguments, path, output),
+        C::Find(arguments) => find::run(&arguments, path, output),
         C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),
         C::Restore(arguments) => restore::run(arguments, path, output),
         C::GarbageCollect(arguments) => garbage_collect::run(&arguments, path, output),
         C::Verify(arguments) => verify::run(&arguments, path, output),
+        C::Backup(arguments) => backup::run(&arguments, path, output),
         C::Export(arguments) => archive::export::run(&arguments, path, output),
         C::Import(arguments) => archive::import::run(&arguments, path, output),
         C::TagReferrers { dry_run } => archive::tag_referrers::run(dry_run, path, output),

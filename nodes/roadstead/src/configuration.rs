@@ -49,7 +49,7 @@ pub(crate) fn load_for_cluster_command(argument: Option<PathBuf>) -> Result<Conf
 /// A remote command has the settings of its server. With a `prefix`, a local one warns of the defaults.
 pub(crate) fn load_expecting(argument: Option<PathBuf>, prefix: Option<&str>) -> Result<Config> {
     if let Some(caller) = caller::get() {
-        return Ok(Config::clone(&caller.backend().config));
+        return Ok(Config::clone(&caller.backend().policy.get()));
     }
 
     let config = read_with(file_of_command(argument)?, Config::load)?.config;

@@ -114,7 +114,7 @@ async fn connect(config: &Config, instance: &str, is_dry_run: bool) -> Result<En
     let access = if is_dry_run {
         Access::Read
     } else {
-        Access::Write
+        Access::Collect
     };
     match Endpoint::connect(&config, instance, access).await {
         Err(error) if storage::is_in_use(&error) => Err(error).context(

@@ -1,5 +1,7 @@
 //! `roadstead history`.
 
+mod repositories;
+
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,18 +10,24 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::Config;
-use roadstead_content::{
-    Fate, HistoryPage, HistoryQuery, HistoryRow, ImageReader, Journal, ManifestReader, short_digest,
+use roadstead_images::{
+    ChangeFilter, Fate, HistoryPage, HistoryQuery, HistoryRow, ImageReader, ManifestReader,
+    short_digest,
 };
+use roadstead_journal::Journal;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::Hold;
 use roadstead_server::{Right, storage};
 use roadstead_util::counted;
 use serde_json::{Value, json};
 
+use crate::log::warn;
 use crate::output::{self, Output, rfc3339};
+use crate::restore::Target;
 use crate::table::{Table, or};
 use crate::{admin, caller, configuration, process, restore, untagged};
+use repositories::PatternQuery;
 
 /// The history does not know the age of an image's content, so it says this once for all rows.
 const NEEDS_NOW: &str =
@@ -28,9 +36,16 @@ const NEEDS_NOW: &str =
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub(crate) struct HistoryArguments {
-    /// A repository (even a deleted one), a tag, or a digest. For a digest, the command shows which tags pointed to it.
-    #[arg(value_name = "REPOSITORY[:TAG|@DIGEST]", required = true, value_parser = restore::image)]
-    image: Option<restore::Image>,
+    /// A repository (even a deleted one), a tag, a digest, or a pattern such as `team/**`. For a digest, the command shows which
+    /// tags pointed to it.
+    #[arg(value_name = "REPOSITORY[:TAG|@DIGEST]", required = true, value_parser = restore::target)]
+    image: Option<Target>,
+    /// Only the changes of this user, robot or access token.
+    #[arg(long)]
+    user: Option<String>,
+    /// Only the changes in a recent period, such as 7d, or since a time, such as 2026-01-31T12:00:05Z.
+    #[arg(long, value_name = "PERIOD|TIME", value_parser = since)]
+    since: Option<Timestamp>,
     /// Show this many changes; 0 shows all.
     #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 50)]
     limit: usize,
@@ -52,7 +67,7 @@ enum Action {
     Forget {
         /// `team/app`, a pattern such as `ci/**`, or `team/app@sha256:…`; without the host of the registry.
         #[arg(value_name = "IMAGE", required = true, value_parser = restore::target)]
-        targets: Vec<restore::Target>,
+        targets: Vec<Target>,
         /// List the images, without changing the registry.
         #[arg(short, long)]
         dry_run: bool,
@@ -60,21 +75,44 @@ enum Action {
 }
 
 impl HistoryArguments {
-    /// The repository, if the command only shows its history.
+    /// The repository whose history the command shows; `None` for a pattern.
     pub(crate) fn shown(&self) -> Option<&Name> {
-        if self.action.is_some() {
-            return None;
+        match self.image.as_ref()? {
+            Target::Image((selection, _digest)) => Some(&selection.repository),
+            Target::Pattern(_) => None,
         }
-
-        let (selection, _digest) = self.image.as_ref()?;
-        Some(&selection.repository)
     }
+
+    /// The arguments of `history forget`.
+    pub(crate) fn forgotten(&self) -> Option<&[Target]> {
+        let Action::Forget { targets, .. } = self.action.as_ref()?;
+        Some(targets)
+    }
+
+    fn filter(&self) -> ChangeFilter {
+        ChangeFilter {
+            user: self.user.clone(),
+            since: self.since,
+        }
+    }
+
+    fn rows(&self) -> usize {
+        match self.limit {
+            0 => usize::MAX,
+            limit => limit,
+        }
+    }
+}
+
+fn since(text: &str) -> Result<Timestamp, String> {
+    restore::beginning_of(&restore::since(text)?)
+        .ok_or_else(|| "write a period or a time".to_owned())
 }
 
 /// A remote client sees as much as in the web UI.
 fn hide_details(name: &Name, rows: &mut [HistoryRow]) {
     let shows_actors = caller::has(Right::SeeActors(name));
-    let shows_reasons = caller::has(Right::Oversee);
+    let shows_reasons = caller::has(Right::RestoreAll(name.as_str()));
 
     for HistoryRow { change, .. } in rows {
         if !shows_reasons {
@@ -97,33 +135,84 @@ pub(crate) fn run(
         return restore::forget(targets, *dry_run, path, output);
     }
 
-    let (image, digest) = arguments.image.clone().context("name a repository")?;
-    let name = &image.repository;
+    let target = arguments.image.clone().context("name a repository")?;
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
+
+    match target {
+        Target::Image(image) => show_repository(arguments, image, &config, output)?,
+        Target::Pattern(pattern) => show_pattern(arguments, &pattern, &config, output)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show_pattern(
+    arguments: &HistoryArguments,
+    pattern: &str,
+    config: &Config,
+    output: &Output,
+) -> Result<()> {
+    let query = PatternQuery {
+        pattern,
+        filter: arguments.filter(),
+        rows: arguments.rows(),
+        is_grouped: !output.is_json,
+    };
+    let changes = process::block_on(repositories::read(config, &query))?;
+    let (names, rows): (Vec<Name>, Vec<HistoryRow>) = changes.rows.into_iter().unzip();
+
+    let mut objects = Vec::new();
+    for (name, row) in names.iter().zip(&rows) {
+        let mut object = change_object(row);
+        object["repository"] = json!(name);
+        objects.push(object);
+    }
+    let document = json!({"repository": pattern, "changes": objects, "more": changes.has_more});
+    output.report(table(&rows, &names, changes.has_more), &document)?;
+
+    if changes.left_out > 0 {
+        let repositories = counted(changes.left_out, "repository", "repositories");
+        warn(&format!(
+            "not searched: {repositories} that this login may neither push to nor audit"
+        ));
+    }
+    Ok(())
+}
+
+fn show_repository(
+    arguments: &HistoryArguments,
+    (image, digest): restore::Image,
+    config: &Config,
+    output: &Output,
+) -> Result<()> {
+    let name = &image.repository;
+    if arguments.user.is_some()
+        && let Some(caller) = caller::get()
+    {
+        caller::permit(caller.check(Right::SeeActors(name)))?;
+    }
 
     // A former digest is enough to pull its image, and the beginning of one would be completed.
     let shows_former_images = caller::has(Right::SeeActors(name));
     if digest.is_some() && !shows_former_images {
-        bail!("denied: this login may not push to {name}, which the history of a digest needs");
+        return caller::permit(Err(format!(
+            "this login may not push to {name} or audit it, which the history of a digest needs"
+        )));
     }
 
     let only = match digest {
-        Some(digest) => Some(Reference::Digest(digest.resolve(&config, name)?)),
+        Some(digest) => Some(Reference::Digest(digest.resolve(config, name)?)),
         None => image.tag.map(Reference::Tag),
-    };
-    let rows = match arguments.limit {
-        0 => usize::MAX,
-        limit => limit,
     };
     let query = HistoryQuery {
         name,
         only,
+        filter: arguments.filter(),
         from: 0,
-        rows,
+        rows: arguments.rows(),
         is_grouped: !output.is_json,
     };
-    let mut page = process::block_on(read_page(&config, &query))?;
+    let mut page = process::block_on(read_page(config, &query))?;
     if !shows_former_images {
         page.hide_former_images();
     }
@@ -135,7 +224,7 @@ pub(crate) fn run(
 
     let changes: Value = page.rows.iter().map(change_object).collect();
     let mut document = json!({"repository": name, "changes": changes, "more": has_more});
-    let mut text = table(&page.rows, has_more);
+    let mut text = table(&page.rows, &[], has_more);
 
     if let Some(Reference::Digest(digest)) = &query.only
         && let Some(fate) = page.fate
@@ -158,7 +247,7 @@ pub(crate) fn run(
             "`roadstead history {name}@DIGEST` shows how long a previous image is kept."
         ));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Fails if the history knows nothing of the repository, tag or image that the query names.
@@ -174,7 +263,8 @@ async fn read_page(config: &Config, query: &HistoryQuery<'_>) -> Result<HistoryP
 
     let page = Box::pin(reader.history(query)).await?;
     let journal = Journal::new(store);
-    if !page.rows.is_empty() || page.fate.is_some() {
+    let is_filtered = query.filter.user.is_some() || query.filter.since.is_some();
+    if !page.rows.is_empty() || page.fate.is_some() || is_filtered {
         return Ok(page);
     }
 
@@ -188,8 +278,8 @@ async fn read_page(config: &Config, query: &HistoryQuery<'_>) -> Result<HistoryP
     Ok(page)
 }
 
-/// Details have a line of their own, so that the table fits a terminal.
-fn table(rows: &[HistoryRow], has_more: bool) -> String {
+/// Details have a line of their own, so that the table fits a terminal. `names` has the repository of each row, or is empty.
+fn table(rows: &[HistoryRow], names: &[Name], has_more: bool) -> String {
     if rows.is_empty() {
         return "No changes are recorded.".to_owned();
     }
@@ -200,8 +290,12 @@ fn table(rows: &[HistoryRow], has_more: bool) -> String {
         or(digest.map(|digest| short_digest(digest) + mark), "-")
     };
     let time = |row: &HistoryRow| row.change.time().map(|time| or(rfc3339(time), "-"));
-    let table = Table::of(rows)
-        .left("TIME", |row| or(time(row), "unknown"))
+    let mut table = Table::of(rows).left("TIME", |row| or(time(row), "unknown"));
+    if !names.is_empty() {
+        let name = |row: &HistoryRow| names.get(rows.element_offset(row)?);
+        table = table.left("REPOSITORY", |row| or(name(row), "-"));
+    }
+    let table = table
         .left("TAG", |row| or(row.tag_label(), "-"))
         .left("CHANGE", |row| row.change.cause.label())
         .left("FROM", former)

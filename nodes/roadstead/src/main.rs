@@ -2,6 +2,7 @@
 
 mod admin;
 mod archive;
+mod backup;
 mod caller;
 mod check;
 mod cluster;
@@ -9,6 +10,7 @@ mod cncf_registry;
 mod command_line;
 mod configuration;
 mod entrypoint;
+mod find;
 mod garbage_collect;
 mod history;
 mod htpasswd;

@@ -8,12 +8,10 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use roadstead_admin::{AdminCommand, AdminReply};
+use roadstead_commands::{ImageName, MirrorCommand, UnmanagedRepository, WantedPlatform};
 use roadstead_config::{Config, DriverKind};
-use roadstead_content::mirror_scope;
-use roadstead_mirror::{
-    ImageName, MirrorCommand, UnmanagedRepository, WantedPlatform, read_unmanaged,
-};
-use roadstead_repository::MirrorScope;
+use roadstead_mirror::read_unmanaged;
+use roadstead_repository::{MirrorScope, mirror_scope};
 use roadstead_storage_driver::FilesystemDriver;
 
 use crate::output::Output;

@@ -42,6 +42,14 @@ fn sole_owner(config: &Config) -> Option<(u32, u32)> {
     if let DriverKind::Filesystem { root, .. } = &config.storage.driver {
         paths.extend([layout::blobs(), layout::repositories()].map(|it| root.join(it.relative())));
     }
+    paths.retain(|path| path.metadata().is_ok());
+    // An empty storage belongs to the owner of its root.
+    if let DriverKind::Filesystem { root, .. } = &config.storage.driver
+        && paths.is_empty()
+    {
+        paths.push(root.clone());
+    }
+
     let mut found = paths.iter().filter_map(|it| it.metadata().ok());
     let (user, group) = found.next().map(|it| (it.uid(), it.gid()))?;
     found.all(|it| it.uid() == user).then_some((user, group))

@@ -1,17 +1,20 @@
 //! The line of progress of a command. It is drawn on standard error if that is a terminal, and erased at the end.
+//! A remote command sends it to its client.
 
 use std::io::{self, IsTerminal as _, Write as _};
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_server::{Caller, Right};
 use roadstead_storage_driver::{
     CallStats, Driver, DriverCall, Intercepted, Interceptor, Operation, StorePath, layout,
 };
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 use tokio::time::Instant;
 
+use crate::caller;
 use crate::table::period;
 
 /// The time between two updates.
@@ -21,9 +24,36 @@ const REDRAW_AFTER: Duration = Duration::from_millis(200);
 const COLUMNS: usize = 80;
 
 /// A process has one terminal.
-static LINE: Mutex<Option<ProgressLine>> = Mutex::new(None);
+static LOCAL_LINE: LazyLock<SharedLine> = LazyLock::new(SharedLine::default);
+
+thread_local! {
+    /// Each remote command has a thread.
+    static REMOTE_LINE: SharedLine = SharedLine::default();
+}
+
+/// The line of a command, while it is shown.
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("SharedLine")]
+struct SharedLine(Arc<Mutex<Option<ProgressLine>>>);
+
+impl SharedLine {
+    fn of_this_command() -> Self {
+        match caller::get() {
+            Some(_) => REMOTE_LINE.with(Self::clone),
+            None => LOCAL_LINE.clone(),
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut ProgressLine)) {
+        if let Some(line) = self.0.lock().as_mut() {
+            change(line);
+        }
+    }
+}
 
 struct ProgressLine {
+    /// The client of a remote command, which draws the line itself.
+    client: Option<Arc<Caller>>,
     began: Instant,
     text: String,
     /// The end of a wait.
@@ -48,11 +78,12 @@ struct StorageWork {
 pub(crate) struct Progress {
     /// Its end stops the thread that draws.
     _drawing: mpsc::Sender<()>,
+    line: SharedLine,
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        let mut shown = LINE.lock();
+        let mut shown = self.line.0.lock();
         if let Some(mut line) = shown.take() {
             line.erase();
         }
@@ -61,9 +92,17 @@ impl Drop for Progress {
 
 /// Begins with this step. Without a terminal, this and all other functions here do nothing.
 pub(crate) fn start(text: &str) -> Progress {
+    let client = caller::get();
+    let has_terminal = match &client {
+        Some(client) => client.wants_progress(),
+        None => io::stderr().is_terminal(),
+    };
+
     let (drawing, ended) = mpsc::channel();
-    if io::stderr().is_terminal() && crate::caller::get().is_none() {
-        *LINE.lock() = Some(ProgressLine {
+    let line = SharedLine::of_this_command();
+    if has_terminal {
+        *line.0.lock() = Some(ProgressLine {
+            client,
             began: Instant::now(),
             text: String::new(),
             until: None,
@@ -71,24 +110,27 @@ pub(crate) fn start(text: &str) -> Progress {
             drawn: 0,
         });
         step(text);
-        // A thread, since opening a storage blocks the runtime.
-        std::thread::spawn(move || {
+
+        // A thread, since opening a storage blocks the runtime. Without it, the line shows only the steps.
+        let line = line.clone();
+        let _no_thread = std::thread::Builder::new().spawn(move || {
             while ended.recv_timeout(REDRAW_AFTER) == Err(RecvTimeoutError::Timeout) {
-                change(ProgressLine::draw);
+                line.change(ProgressLine::draw);
             }
         });
     }
-    Progress { _drawing: drawing }
+    Progress {
+        _drawing: drawing,
+        line,
+    }
 }
 
 pub(crate) fn is_shown() -> bool {
-    LINE.lock().is_some()
+    SharedLine::of_this_command().0.lock().is_some()
 }
 
 fn change(change: impl FnOnce(&mut ProgressLine)) {
-    if let Some(line) = LINE.lock().as_mut() {
-        change(line);
-    }
+    SharedLine::of_this_command().change(change);
 }
 
 /// Shows a new step at once, followed by its work on a [`metered`] storage.
@@ -116,7 +158,7 @@ pub(crate) fn update(text: impl FnOnce() -> String) {
 
 /// Prints something else. The line returns below it with the next update.
 pub(crate) fn above<T>(print: impl FnOnce() -> T) -> T {
-    let mut shown = LINE.lock();
+    let mut shown = LOCAL_LINE.0.lock();
     if let Some(line) = shown.as_mut() {
         line.erase();
     }
@@ -125,19 +167,21 @@ pub(crate) fn above<T>(print: impl FnOnce() -> T) -> T {
 
 /// The storage, with its reads and removals counted in the line.
 pub(crate) fn metered(store: Arc<dyn Driver>) -> Arc<dyn Driver> {
-    if is_shown() {
-        Arc::new(Intercepted::with(store, StorageMeter))
+    // The names and counts are those of all repositories.
+    if is_shown() && caller::has(Right::Oversee) {
+        let meter = StorageMeter(SharedLine::of_this_command());
+        Arc::new(Intercepted::with(store, meter))
     } else {
         store
     }
 }
 
 #[derive(Debug)]
-struct StorageMeter;
+struct StorageMeter(SharedLine);
 
 impl Interceptor for StorageMeter {
     fn after(&self, call: &DriverCall<'_>, stats: &CallStats) -> impl Future<Output = ()> + Send {
-        change(|line| line.count(call, stats));
+        self.0.change(|line| line.count(call, stats));
         std::future::ready(())
     }
 }
@@ -169,8 +213,7 @@ impl ProgressLine {
     }
 
     fn content(&self) -> String {
-        let elapsed = period(self.began.elapsed().as_secs());
-        let mut parts = vec![format!("[{elapsed}] {}", self.text)];
+        let mut parts = vec![self.text.clone()];
         let left = self.until.map(|it| it.duration_since(Instant::now()));
         let left = left.filter(|left| !left.is_zero());
         parts.extend(left.map(|left| format!("{} left", period(left.as_secs()))));
@@ -184,13 +227,18 @@ impl ProgressLine {
     }
 
     fn draw(&mut self) {
+        if let Some(client) = &self.client {
+            return client.show_progress(self.content());
+        }
+
         // A job in the background would draw over the shell's prompt.
         if tcgetpgrp(io::stderr()).is_ok_and(|group| group != rustix::process::getpgrp()) {
             return;
         }
         let columns = tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
         let columns = if columns == 0 { COLUMNS } else { columns };
-        let content = self.content();
+        let elapsed = period(self.began.elapsed().as_secs());
+        let content = format!("[{elapsed}] {}", self.content());
         // Texts of a peer must not control the terminal, and a line that wraps cannot be erased.
         let visible = content.chars().filter(|it| !it.is_control());
         self.drawn = self.drawn.min(columns - 1);
@@ -198,7 +246,9 @@ impl ProgressLine {
     }
 
     fn erase(&mut self) {
-        if self.drawn > 0 {
+        if let Some(client) = &self.client {
+            client.show_progress(String::new());
+        } else if self.drawn > 0 {
             self.overwrite("");
         }
     }

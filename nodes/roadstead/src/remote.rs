@@ -1,6 +1,6 @@
 //! `roadstead --server`: has a registry run this command line, and prints its output.
 
-use std::io::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,13 +10,13 @@ use http::{HeaderValue, Response, StatusCode, Uri};
 use roadstead_config::remote_variables;
 use roadstead_http_client::{Client, ClientOptions, Incoming, Proxies, TlsTrust};
 use roadstead_mirror::{basic_login, docker_login};
-use roadstead_server::remote::{self, COMMAND_HEADER, CommandEvent, SILENCE};
+use roadstead_server::remote::{self, COMMAND_HEADER, CommandEvent, PROGRESS_HEADER, SILENCE};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::command_line::options::UsageError;
 use crate::output::{self, Output};
-use crate::process;
+use crate::{process, progress};
 
 const NO_END: &str = "the connection ended before the command finished; it may have made changes or still be running, so check before you repeat it";
 
@@ -34,7 +34,11 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
     let words = std::env::args_os().skip(1);
     let words: Vec<String> = words.map(|it| it.to_string_lossy().into()).collect();
     process::block_on(async {
-        let request = remote::request(&url.to_string(), login(&url).await?, &words)?;
+        let mut request = remote::request(&url.to_string(), login(&url).await?, &words)?;
+        if io::stderr().is_terminal() {
+            let headers = request.headers_mut();
+            headers.insert(PROGRESS_HEADER, HeaderValue::from_static("1"));
+        }
         let client = Client::new(&options);
         // This follows no redirect.
         let response = timeout(SILENCE, client.send(request)).await;
@@ -127,12 +131,18 @@ async fn refusal(response: Response<Incoming>) -> String {
 
 async fn follow(body: Incoming, output: &Output) -> Result<ExitCode> {
     let (mut status, mut printed) = (None, Ok(()));
+    let mut shown = None;
     remote::read_lines(body, |line| match serde_json::from_slice(line) {
         Ok(CommandEvent::Stdout(text)) if printed.is_ok() => {
             output.count_as_printed();
             printed = output::Stdout.write_all(text.as_bytes());
         }
         Ok(CommandEvent::Stderr(text)) => output::note(text),
+        Ok(CommandEvent::Progress(text)) if text.is_empty() => drop(shown.take()),
+        Ok(CommandEvent::Progress(text)) => {
+            shown.get_or_insert_with(|| progress::start(&text));
+            progress::update(|| text);
+        }
         Ok(CommandEvent::Exit(code)) => status = Some(code),
         // A later release may have further events.
         Ok(CommandEvent::Heartbeat | CommandEvent::Stdout(_)) | Err(_) => {}

@@ -7,10 +7,11 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use roadstead_admin::{RestoreSelection, RetentionCommand, TagSelection};
 use roadstead_config::Config;
-use roadstead_content::{Journal, journal_time};
+use roadstead_journal::Journal;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, is_name_pattern};
 use roadstead_server::storage;
+use roadstead_util::system_clock;
 
 use crate::command_line::options::UsageError;
 use crate::output::Output;
@@ -88,7 +89,7 @@ async fn digests_beginning_with(
     Ok(matching.cloned().collect())
 }
 
-fn digest(text: &str) -> Result<GivenDigest> {
+pub(crate) fn digest(text: &str) -> Result<GivenDigest> {
     if let Ok(whole) = text.parse() {
         return Ok(GivenDigest::Whole(whole));
     }
@@ -101,7 +102,7 @@ fn digest(text: &str) -> Result<GivenDigest> {
     Ok(GivenDigest::Short(digits.to_ascii_lowercase()))
 }
 
-fn since(text: &str) -> Result<RestoreSelection, String> {
+pub(crate) fn since(text: &str) -> Result<RestoreSelection, String> {
     if let Some(time) = roadstead_util::parse_time(text) {
         return Ok(RestoreSelection::SinceTime(time.into()));
     }
@@ -132,6 +133,16 @@ pub(crate) enum Target {
     Pattern(String),
 }
 
+impl Target {
+    /// The repository or the pattern.
+    pub(crate) fn repositories(&self) -> &str {
+        match self {
+            Self::Image((selection, _digest)) => selection.repository.as_str(),
+            Self::Pattern(pattern) => pattern,
+        }
+    }
+}
+
 pub(crate) fn target(text: &str) -> Result<Target> {
     if !text.contains('*') {
         return image(text).map(Target::Image);
@@ -144,13 +155,20 @@ pub(crate) fn target(text: &str) -> Result<Target> {
     Ok(Target::Pattern(text.to_owned()))
 }
 
+/// The time that a value of `--since` stands for.
+pub(crate) fn beginning_of(since: &RestoreSelection) -> Option<Timestamp> {
+    match since {
+        RestoreSelection::Since(age) => Some(Timestamp::from(system_clock()()).minus(*age)),
+        RestoreSelection::SinceTime(time) => Some(*time),
+        _ => None,
+    }
+}
+
 fn only_deletions(since: RestoreSelection) -> RestoreSelection {
-    let from = match since {
-        RestoreSelection::Since(age) => journal_time().minus(age),
-        RestoreSelection::SinceTime(time) => time,
-        other => return other,
-    };
-    RestoreSelection::Deletions(from..=Timestamp(u64::MAX))
+    match beginning_of(&since) {
+        Some(from) => RestoreSelection::Deletions(from..=Timestamp(u64::MAX)),
+        None => since,
+    }
 }
 
 pub(crate) fn run(

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use roadstead_admin::{ImageReference, RetentionCommand, TagSelection};
 use roadstead_config::Config;
-use roadstead_content::short_digest;
+use roadstead_images::short_digest;
 use roadstead_retention::{
     Removals, RepositoryDecisions, Retention, RetentionPlanner, TagCount, retention_fingerprint,
 };
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use crate::log::warn;
 use crate::output::{self, Output};
 use crate::table::Table;
-use crate::{admin, configuration, process, progress, untagged};
+use crate::{admin, caller, configuration, process, progress, untagged};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -36,7 +36,7 @@ pub(crate) enum Action {
     Preview,
     /// Remove the tags that the rules match and do not keep, now.
     ///
-    /// A scheduled run removes nothing if the rules are new, or if unusually many tags would be removed. This command removes them
+    /// A scheduled run skips repositories whose rules are new, and waits if unusually many tags would be removed. This command removes them
     /// anyway, which confirms the rules. If a registry serves the storage, it does the work; it refuses if its settings differ from
     /// those of the file.
     Run {
@@ -62,7 +62,11 @@ pub(crate) enum Action {
 
 pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     let config = &configuration::load_for_command(path)?;
-    if let Some(refusal) = config.suspects.retention()
+    let doubt = caller::get().map_or_else(
+        || config.suspects.retention(),
+        |caller| caller.retention_doubt(),
+    );
+    if let Some(refusal) = doubt
         && matches!(action, Action::Preview | Action::Run { .. })
     {
         bail!(refusal);
@@ -92,7 +96,8 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
 /// From the storage, since the replies of a registry have no times.
 async fn restorable(config: &Config) -> Result<Value> {
     let content = storage::content_to_read(config).await?;
-    let retention = Retention::new(&content, RetentionMetrics::default());
+    let mut retention = Retention::new(&content, RetentionMetrics::default());
+    retention.within = caller::administered();
     let objects = retention.restorable().await?.into_iter().map(|it| {
         json!({
             "repository": it.repository,
@@ -110,6 +115,7 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
     let planner = RetentionPlanner::new(store, config);
     let planner = planner.context("retention: the configuration has no rules")?;
+    let planner = planner.within(caller::administered());
     let (mut walk, mut count, mut failure) = (planner.walk().await?, TagCount::default(), None);
     walk.lists_kept = true;
     let (mut out, mut warnings) = (output::Stdout, Vec::new());

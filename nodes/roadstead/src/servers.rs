@@ -7,13 +7,14 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use roadstead_check::{PushTrial, Role};
 use roadstead_config::systemd_variables;
-use roadstead_content::{Backend, PushRefusal};
+use roadstead_content::Backend;
 use roadstead_listen::SystemdSockets;
 use roadstead_metadata_client::read_state;
 use roadstead_objects::ObjectDriver;
 use roadstead_server::serve::{self, ServerProcess};
 use roadstead_server::wiring::metadata::identity;
 use roadstead_server::{ServerRole, gateway, machine, member};
+use roadstead_storage_state::PushRefusal;
 use roadstead_util::{Problems, Supervisor};
 
 use crate::{configuration, process};
@@ -46,11 +47,9 @@ fn watch_pushes(backend: &Backend, bucket: Option<ObjectDriver>, workers: &Super
     let Some(trial) = PushTrial::of(&backend.config.storage, bucket) else {
         return;
     };
-    let server = backend.clone();
-    let refusals = Arc::clone(&backend.health().refusals);
-    let may_write = move || {
-        server.lease.is_held() && !server.is_read_only() && !server.store.health().is_degraded()
-    };
+    let storage = backend.storage.clone();
+    let refusals = Arc::clone(&backend.storage.refusals);
+    let may_write = move || storage.writes().are_tried();
     let report = move |detail: Option<String>| {
         let cause = "refused at the start";
         *refusals.trial.lock() = detail.map(|detail| PushRefusal { cause, detail });

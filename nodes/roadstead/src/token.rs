@@ -15,6 +15,7 @@ use clap::Subcommand;
 use roadstead_auth::{AccessTokenSecret, AccountSource, HtpasswdFile, access_token_id};
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX, parse_period};
 use roadstead_metadata_client::AccessTokenId;
+use roadstead_oci::NamePatterns;
 use roadstead_server::Right;
 use roadstead_tokens::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
 use serde_json::json;
@@ -33,20 +34,21 @@ pub(crate) enum TokenCommand {
     /// Create a token, and print it.
     ///
     /// It is shown only once. A token of a user allows at most what that user may do at the time of use. Without an owner
-    /// it belongs to a robot, and allows exactly these actions in these repositories.
+    /// it belongs to a robot, and allows these actions in these repositories, and what access rules allow `robot:NAME`.
     Create {
-        /// The name in lists and logs: letters, digits, dots, dashes and underscores.
+        /// The name in lists and logs: letters, digits, dots, dashes and underscores. That of a namespace's robot begins with the
+        /// namespace, as in `team/ci`.
         name: String,
         /// The user whose rights limit those of the token.
         #[arg(long, value_name = "USER")]
         owner: Option<String>,
         /// The repositories, as patterns separated by commas: `team/*` or `team/**`.
-        /// A robot needs this option; for a user, the default is all that the user may use.
+        /// A robot needs this option unless an access rule names it; for a user, the default is all that the user may use.
         #[arg(long, value_delimiter = ',', value_name = "PATTERNS")]
         repositories: Vec<String>,
-        /// `pull`, `push`, `delete`, `catalog` or `*`, separated by commas; or `admin` for an administrator.
+        /// `pull`, `push`, `delete`, `catalog`, `*` or `audit`, separated by commas; or `admin` for an administrator.
         /// A push needs `pull` and `push`.
-        /// A robot needs this option; for a user, the default is all that the user may use.
+        /// A robot needs this option unless an access rule names it; for a user, the default is all that the user may use.
         #[arg(long, value_delimiter = ',')]
         actions: Vec<String>,
         /// The lifetime, such as `12h`, `90d` or `2w`, or `never`.
@@ -94,12 +96,19 @@ pub(crate) struct NamedToken {
 
 impl NamedToken {
     /// The name or the id, and the owner. A secret is replaced by the id of its token, so that nothing repeats it.
-    fn resolve<'a>(&'a self, config: &'a Config) -> (String, Option<TokenOwner<'a>>) {
+    fn resolve<'a>(
+        &'a self,
+        config: &'a Config,
+        administered: Option<&'a NamePatterns>,
+    ) -> (String, Option<TokenOwner<'a>>) {
         let token = match AccessTokenSecret::parse(self.token.trim()) {
             Some(secret) => AccessTokenId(access_token_id(&secret.hash())).to_string(),
             None => self.token.clone(),
         };
-        (token, token_owner(config, self.owner.as_deref()))
+        (
+            token,
+            token_owner(config, self.owner.as_deref(), administered),
+        )
     }
 }
 
@@ -147,13 +156,14 @@ pub(crate) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// A remote client that is no administrator sees and changes only its own tokens.
+/// A remote client that is no administrator sees and changes only its own tokens, and the robots of its namespaces.
 fn limit_to_own_tokens(command: &mut TokenCommand) -> Result<()> {
     use TokenCommand::{Create, List, Renew, Revoke};
     let Some(caller) = caller::get().filter(|_| !caller::has(Right::Administer)) else {
         return Ok(());
     };
     let owner = match command {
+        Create { owner: None, .. } if caller.administered().is_some() => return Ok(()),
         Create { owner, .. } | List { owner } => Some(owner),
         Renew { token, .. } | Revoke(token) => Some(&mut token.owner),
         _ => None,
@@ -183,6 +193,7 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
             expires,
         } => {
             let new = NewAccessToken {
+                is_named_by_rules: false,
                 name,
                 owner,
                 repositories,
@@ -246,9 +257,17 @@ async fn log_out(
     }
 }
 
-fn token_owner<'a>(config: &'a Config, name: Option<&'a str>) -> Option<TokenOwner<'a>> {
+fn token_owner<'a>(
+    config: &'a Config,
+    name: Option<&'a str>,
+    administered: Option<&'a NamePatterns>,
+) -> Option<TokenOwner<'a>> {
     let oidc = config.ui.oidc.as_ref();
-    name.map(|name| TokenOwner { name, oidc })
+    name.map(|name| TokenOwner {
+        name,
+        oidc,
+        administered,
+    })
 }
 
 async fn revoke(
@@ -258,7 +277,8 @@ async fn revoke(
     now: SystemTime,
     output: &Output,
 ) -> Result<()> {
-    let (token, owner) = token.resolve(config);
+    let administered = caller::administered();
+    let (token, owner) = token.resolve(config, administered.as_ref());
     let revoked = tokens.admin.revoke(&token, owner, &operator(), now).await?;
     let id = revoked.id.to_string();
     let fields = json!({"revoked": id, "stored": revoked.is_stored});
@@ -315,7 +335,8 @@ async fn renew(
     output: &Output,
 ) -> Result<()> {
     let all = checked_list(config, &tokens).await?;
-    let (token, owner) = token.resolve(config);
+    let administered = caller::administered();
+    let (token, owner) = token.resolve(config, administered.as_ref());
     let new = match all.renewable(&token, owner).as_slice() {
         [old] => NewAccessToken::like(&old.token, expires, operator()),
         [] => bail!("there is no token {token:?} to renew; after a revocation, create a new one"),
@@ -328,7 +349,7 @@ async fn renew(
 async fn create(
     config: &Config,
     tokens: TokenLog,
-    new: NewAccessToken,
+    mut new: NewAccessToken,
     renews: bool,
     output: &Output,
 ) -> Result<()> {
@@ -336,10 +357,9 @@ async fn create(
         bail!(reason);
     }
     if let Some(caller) = caller::get() {
-        caller::permit(caller.check_new_token(new.owner.as_deref()).await)?;
-        if new.administers() {
-            caller::permit(caller.check(Right::Administer))?;
-        }
+        new = caller::permit(caller.permitted_token(new).await)?;
+    } else if let Err(reason) = new.follow_rules(config.access.as_ref()) {
+        bail!(reason);
     }
     if let Some(owner) = &new.owner {
         log::check_owner(config, owner)?;
@@ -413,7 +433,9 @@ async fn list(
     now: SystemTime,
 ) -> Result<()> {
     let all = checked_list(config, tokens).await?;
-    let rows = list::rows(&all, token_owner(config, owner.as_deref()), now);
+    let administered = caller::administered();
+    let owner = token_owner(config, owner.as_deref(), administered.as_ref());
+    let rows = list::rows(&all, owner, now);
     let text = if json {
         list::json(&rows).to_string()
     } else {

@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use roadstead_config::Config;
-use roadstead_content::{FreedBytes, UntaggedImage, UsageCounter};
+use roadstead_images::UntaggedImage;
 use roadstead_oci::Name;
+use roadstead_quotas::{FreedBytes, UsageCounter};
 use roadstead_repository::{Hold, ImageState};
 use roadstead_retention::UntaggedDecision;
 use roadstead_server::storage;
@@ -11,13 +12,14 @@ use roadstead_util::{Age, day_in_words};
 use serde_json::{Value, json};
 
 use crate::table::{Table, size};
-use crate::{output, progress};
+use crate::{caller, output, progress};
 
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
     progress::step("listing the images without a tag");
     let store = progress::metered(storage::open_unclaimed(config).await?);
     Ok(UsageCounter::of_one_listing(store)
         .await?
+        .within(caller::administered())
         .list_untagged(config)
         .await?)
 }

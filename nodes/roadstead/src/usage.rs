@@ -9,14 +9,16 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Args;
 use roadstead_config::Config;
-use roadstead_content::{HeldBytes, SpaceReport, SpaceUsage, UsageCounter, UsageReport};
+use roadstead_images::{NamespaceShare, SpaceUsage, UsageReport};
+use roadstead_oci::Name;
+use roadstead_quotas::{HeldBytes, QuotaStatus, SpaceReport, UsageCounter};
 use roadstead_server::storage;
 use roadstead_storage_driver::DiskSpace;
 use serde_json::{Value, json};
 
 use crate::output::{self, Output};
 use crate::table::{Table, columns, or, size};
-use crate::{admin, configuration, process, progress, untagged};
+use crate::{admin, caller, configuration, process, progress, untagged};
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArguments {
@@ -33,13 +35,7 @@ struct CountedSpace {
     /// `None` if the records of retention cannot be read.
     untagged: Option<SpaceReport>,
     disk: Option<DiskSpace>,
-    quotas: Vec<QuotaRow>,
-}
-
-struct QuotaRow {
-    label: String,
-    used: u64,
-    limit: u64,
+    quotas: Vec<QuotaStatus>,
 }
 
 /// The space of one repository, or the sum of all.
@@ -131,7 +127,12 @@ fn list_untagged_images(config: &Config, output: &Output) -> Result<()> {
 fn report_space(config: &Config, is_wide: bool, output: &Output) -> Result<()> {
     let counted = process::block_on(count(config))?;
 
+    // The namespaces come first, so that the last line stays the one that scripts read.
     let mut text = repository_table(&counted, is_wide);
+    let namespaces = counted.all.largest_namespaces();
+    if !namespaces.is_empty() {
+        text = format!("{}\n\n{text}", namespace_table(&namespaces));
+    }
     if !counted.quotas.is_empty() {
         text = format!("{text}\n\n{}", quota_table(&counted.quotas));
     }
@@ -149,23 +150,16 @@ fn report_space(config: &Config, is_wide: bool, output: &Output) -> Result<()> {
 
 async fn count(config: &Config) -> Result<CountedSpace> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
-    let disk = store.disk_space().await;
+    let administered = caller::administered();
+    let disk = store.disk_space().await.filter(|_| administered.is_none());
 
     progress::step("counting the repositories");
-    let counter = UsageCounter::of_one_listing(store).await?;
+    let counter = UsageCounter::of_one_listing(store)
+        .await?
+        .within(administered);
     let all = counter.count().await?;
 
-    let used = counter.count_quotas(config).await?;
-    let quotas = config
-        .quotas
-        .iter()
-        .zip(used)
-        .map(|(quota, used)| QuotaRow {
-            label: quota.label(),
-            used,
-            limit: quota.limit,
-        })
-        .collect();
+    let quotas = counter.count_quotas(config).await?;
 
     progress::step("counting the images without a tag");
     let untagged = counter.count_untagged(config).await;
@@ -205,12 +199,24 @@ fn repository_table(counted: &CountedSpace, is_wide: bool) -> String {
     table.text()
 }
 
-fn quota_table(quotas: &[QuotaRow]) -> String {
+fn namespace_table(namespaces: &[(Name, NamespaceShare)]) -> String {
+    Table::of(namespaces)
+        .left("NAMESPACE", |(name, _)| format!("{name}/"))
+        .right("REPOSITORIES", |(_, share)| share.repositories)
+        .right("OWN", |(_, share)| size(share.own))
+        .right("SHARED", |(_, share)| size(share.shared))
+        .text()
+}
+
+fn quota_table(quotas: &[QuotaStatus]) -> String {
+    let used = |quota: &QuotaStatus| quota.used.unwrap_or_default();
     Table::of(quotas)
-        .left("QUOTA", |quota| &quota.label)
-        .right("USED", |quota| size(quota.used))
+        .left("QUOTA", |quota| &quota.prefix)
+        .right("USED", |quota| size(used(quota)))
         .right("ALLOWED", |quota| size(quota.limit))
-        .right("FREE", |quota| size(quota.limit.saturating_sub(quota.used)))
+        .right("FREE", |quota| {
+            size(quota.limit.saturating_sub(used(quota)))
+        })
         .text()
 }
 
@@ -244,8 +250,12 @@ fn json_report(counted: &CountedSpace) -> Value {
     let quotas: Value = counted
         .quotas
         .iter()
-        .map(|quota| json!({"prefix": quota.label, "used": quota.used, "limit": quota.limit}))
+        .map(|quota| json!({"prefix": quota.prefix, "used": quota.used, "limit": quota.limit}))
         .collect();
+
+    let shares = counted.all.shares.iter().map(|(name, share)| {
+        json!({"name": name, "repositories": share.repositories, "own": share.own, "shared": share.shared})
+    });
 
     let space = counted.untagged.as_ref();
     counted.total().add_held_bytes(json!({
@@ -255,6 +265,7 @@ fn json_report(counted: &CountedSpace) -> Value {
         "disk": counted.disk,
         "repositories": repositories,
         "namespaces": namespaces,
+        "shares": shares.collect::<Value>(),
         "quotas": quotas,
     }))
 }

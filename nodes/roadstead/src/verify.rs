@@ -1,6 +1,5 @@
 //! `roadstead verify`: checks the storage in this process, whether a registry serves it or not.
 
-mod last_backup;
 mod output;
 
 use std::collections::HashSet;
@@ -12,9 +11,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::{Config, DriverKind};
-use roadstead_content::{Journal, mirror_scope};
+use roadstead_journal::Journal;
 use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
+use roadstead_repository::mirror_scope;
 use roadstead_server::storage;
 use roadstead_storage_driver::Driver;
 use roadstead_verify::{
@@ -26,12 +26,10 @@ use crate::admin::{self, Access, Endpoint};
 use crate::output::{Output, note};
 use crate::{configuration, log, process, progress};
 use output::HashProgressPrinter;
+pub(crate) use output::affected;
 
 const DAMAGED: u8 = 1;
 const UNCHECKED: u8 = 2;
-
-/// The default of `storage.filesystem.maxthreads`.
-const BACKUP_THREADS: usize = 100;
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
@@ -48,9 +46,9 @@ pub(crate) struct VerifyArguments {
     /// layers. May be repeated.
     #[arg(long, requires = "repair", value_name = "REPOSITORY")]
     trust: Vec<Name>,
-    /// Check a copy of the storage in this directory, without writing to it. A copy without any image fails. So does
-    /// DIRECTORY.new if DIRECTORY, which it is to replace, is of another storage, or has tags that vanished without a deletion.
-    #[arg(long, conflicts_with = "repair", value_name = "DIRECTORY")]
+    /// Check the last backup in this target of `roadstead backup`, or another copy of the storage, without writing to it. A copy
+    /// without any image fails.
+    #[arg(long, conflicts_with = "repair", value_name = "TARGET")]
     pub(crate) backup: Option<PathBuf>,
 }
 
@@ -83,8 +81,8 @@ pub(crate) fn run(
     output::print(&report, &repaired, form.is_json)?;
     if options.backup.is_some() && !report.findings.is_empty() {
         note(
-            "a garbage collection may have run during the copy: repeat the backup before you repair any image. \
-             If it fails again, run `roadstead verify` on the registry's own storage, which may have the same damage",
+            "these remedies are for a registry's own storage. In a backup, remove the file of each damaged blob, and repeat the \
+             backup. If that fails, run `roadstead verify` on the registry's storage, which may have the same damage",
         );
     }
 
@@ -99,11 +97,8 @@ pub(crate) fn run(
 
 fn load_and_verify(options: &VerifyArguments, path: Option<PathBuf>) -> Result<Verification> {
     let mut config = configuration::load_for_command(path)?;
-    if let Some(directory) = &options.backup {
-        config.storage.driver = DriverKind::Filesystem {
-            root: std::path::absolute(directory)?,
-            max_threads: BACKUP_THREADS,
-        };
+    if let Some(target) = &options.backup {
+        config.storage.driver = crate::backup::target::load(target)?.storage.driver;
         config.storage.read_only = true;
     }
 
@@ -123,14 +118,7 @@ async fn verify_and_repair(
         bail!("the storage is read-only, so --repair cannot change it");
     }
 
-    if let Some(directory) = &options.backup {
-        Box::pin(last_backup::protect(
-            directory,
-            &*store,
-            &mirror_scope(config),
-        ))
-        .await?;
-    }
+    storage::identity::refuse_unfinished(storage::identity::read(&*store).await?.as_deref())?;
 
     let interrupted = crate::interruption::listen()?;
     let check = async |content: Option<ContentCheck>| -> Result<VerifyReport> {

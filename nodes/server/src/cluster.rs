@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::storage::identity::MARK_BYTES;
-use super::storage::{self, OpenStorage};
+use super::storage::{self, OpenStorage, Tenure};
 use crate::Platform;
 use crate::wiring::metadata;
 use claiming::StorageClaiming;
@@ -60,9 +60,7 @@ pub struct StartingNode {
     pub id: Uuid,
     /// Ends when the storage is claimed.
     pub claiming: Pin<Box<dyn Future<Output = Result<JoiningNode>> + Send>>,
-    /// Receives the claim, for its renewal.
-    pub claim: Option<oneshot::Receiver<Claim>>,
-    /// Ends that renewal, for a [`recovery`].
+    /// Ends the renewal of the claim, for a [`recovery`].
     pub claim_given_up: CancellationToken,
     pub cold_start: ColdStart,
     /// The metadata service, also before the storage is claimed.
@@ -132,22 +130,23 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
         node_when_claimed = Box::pin(std::future::ready(Ok(node)));
     }
 
+    let claim_given_up = CancellationToken::new();
     Ok(OpenStorage {
         driver: Arc::new(ClaimedDriver::new(Arc::clone(&driver), claim_lease.clone())),
         bucket,
         metadata: gate,
         local_log: None,
-        claim: None,
+        tenure: Tenure::Shared {
+            claim: claim_receiver,
+            given_up: claim_given_up.clone(),
+        },
         claim_lease: Some(claim_lease),
-        postponed: None,
         lock,
-        unwritable_root: None,
         events,
         node: Some(StartingNode {
             id: Uuid::from_bytes(id.0),
             claiming: node_when_claimed,
-            claim: Some(claim_receiver),
-            claim_given_up: CancellationToken::new(),
+            claim_given_up,
             cold_start,
             remote,
             driver,
@@ -270,7 +269,7 @@ impl JoiningNode {
         backend.lease.confirm();
         // The directory has refused to begin this epoch, so the first push would fail. A bucket keeps no epochs.
         if was_postponed
-            && !backend.is_on_bucket()
+            && !backend.store.kind().is_bucket()
             && let Some(epoch) = backend.lease.epoch()
         {
             backend.lease.renounce(epoch);

@@ -8,12 +8,14 @@ use roadstead_config::{DebugServer, HostPort};
 use roadstead_gateway::Gateway;
 use roadstead_listen::Listener;
 use roadstead_metadata_client::RemoteMetadata;
+use roadstead_metadata_client::Timestamp;
 use roadstead_metadata_server::MemberMonitor;
 use roadstead_mirror::MirrorAdmin;
 use roadstead_telemetry::metrics::{
     EndpointFigures, LeaseStatus, Metrics, MirrorSpace, join_metrics,
 };
 use roadstead_telemetry::startup;
+use roadstead_util::unix_seconds;
 use roadstead_webhooks::{EndpointStats, Events};
 use tokio_util::sync::CancellationToken;
 
@@ -127,6 +129,12 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             };
             metrics.set_mirror_space(&mirror.mirror, &mirror.upstream, space);
         }
+        let (of_robots, of_users) = registry.logins.access_tokens.next_expiries();
+        let seconds = |time: Timestamp| unix_seconds(time.into());
+        metrics
+            .tokens()
+            .set_next_expiry(of_robots.map(seconds), of_users.map(seconds));
+
         let stats = registry.content.backend.caches().lookups.stats();
         metrics.set_cache_size(stats.bytes, stats.evictions);
 

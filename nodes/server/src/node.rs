@@ -244,7 +244,7 @@ impl NodeParts {
         let (upstreams, peers, token_log) = if is_offline {
             (offline::upstreams(config, metrics), Vec::new(), None)
         } else {
-            let (upstreams, peers) = upstreams(config, metrics).await?;
+            let (upstreams, peers) = upstreams(&backend, metrics).await?;
             (upstreams, peers, logins::read_only_log(config, role).await?)
         };
 
@@ -285,12 +285,6 @@ impl NodeParts {
         maintenance::follow_blocked_platforms(&registry.content, &workers).await;
         logins::start(&registry, &api, membership.cold.as_ref(), &workers).await;
         wiring::health_checks::start(&registry.content.backend, &health, &workers);
-        if let Some(root) = store.unwritable_root {
-            workers.spawn(
-                "unwritable directory",
-                storage::unwritable::restart_when_writable(root, drain),
-            );
-        }
 
         Ok(Some(Assembly::Server(Box::new(Self {
             registry,
@@ -426,12 +420,13 @@ async fn open_backend(
 }
 
 /// Reads the files of CA certificates of the mirrored registries and the peers.
-async fn upstreams(config: &Config, metrics: &Metrics) -> Result<(Upstreams, Vec<Arc<Peer>>)> {
-    let config = config.clone();
+async fn upstreams(backend: &Backend, metrics: &Metrics) -> Result<(Upstreams, Vec<Arc<Peer>>)> {
+    let config = Arc::clone(&backend.config);
+    let policy = backend.policy.clone();
     let metrics = metrics.clone();
     let reading = move || {
         let upstreams = Upstreams::of(&config, &metrics).context("proxy or mirrors")?;
-        Ok((upstreams, Peer::all(&config)?))
+        Ok((upstreams, Peer::following(&policy)?))
     };
     tokio::task::spawn_blocking(reading).await?
 }

@@ -26,8 +26,8 @@ use crate::{
     storage,
 };
 
-mod access_reload;
 pub(crate) mod certificates;
+mod policy_reload;
 pub mod relay;
 mod startup_report;
 
@@ -150,7 +150,7 @@ struct Front {
 }
 
 impl Front {
-    /// Also starts the debug server, and the workers that keep access rules and certificates current.
+    /// Also starts the debug server, and the workers that keep the policy and certificates current.
     async fn open(
         node: &Node,
         role: ServerRole,
@@ -167,7 +167,7 @@ impl Front {
 
         let relay = relay::start(node).await?;
         let rules = parts.api.authenticator.access_rules();
-        access_reload::start(text, rules, &parts.registry, role, accepts, &mut signals)?;
+        policy_reload::start(text, rules, &parts.registry, role, accepts, &mut signals)?;
         crate::replaced_files::watch_registry(config, &signals.workers);
 
         let handles = parts.membership.node.as_ref();

@@ -13,25 +13,29 @@ use roadstead_storage_driver::claim::{
 };
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 use roadstead_util::system_clock;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::StartingNode;
 use crate::wiring::bucket::{self, Writers};
 pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
 use crate::{Platform, ThisMachine};
 pub(crate) use bucket_start::{BucketStart, LastStart, store_error};
+pub use exclusive::with_exclusive;
 use identity::RememberedStorage;
 pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
+pub use tenure::{PostponedClaim, Tenure};
 
+mod bucket_claim;
 mod bucket_start;
 pub(crate) mod event_file;
+mod exclusive;
 pub mod full;
 pub mod identity;
 pub mod local_directory;
 pub mod log_copy;
 mod root_lock;
 mod session_directory;
+mod tenure;
 pub(crate) mod unwritable;
 
 /// In the storage root, outside the CNCF registry's layout, or in `metadata.dir`.
@@ -68,9 +72,6 @@ pub fn is_in_use(error: &anyhow::Error) -> bool {
     error.is::<InUse>() || matches!(error.downcast_ref(), Some(ClaimError::InUse { .. }))
 }
 
-/// Ends with the claim, unless the registry is read-only.
-pub type PostponedClaim = AbortOnDropHandle<Result<Option<Claim>>>;
-
 /// Open storage.
 #[derive(Debug)]
 pub struct OpenStorage {
@@ -82,16 +83,11 @@ pub struct OpenStorage {
     pub local_log: Option<Arc<LocalMetadata>>,
     /// The node, which has yet to join its cluster.
     pub node: Option<StartingNode>,
-    /// A claim on storage without locks: to be renewed while the registry serves, and released after that.
-    pub claim: Option<Claim>,
-    /// Its lease, also while the claim is postponed.
+    pub tenure: Tenure,
+    /// The lease of the claim, also while the claim is postponed.
     pub claim_lease: Option<ClaimLease>,
-    /// The rest of a single registry's start while its bucket fails or is full.
-    pub postponed: Option<PostponedClaim>,
     /// The lock on a storage root: to be held while the registry serves.
     pub lock: Option<RootLock>,
-    /// The directory of a single registry, if it refused writes at the start.
-    pub unwritable_root: Option<PathBuf>,
     /// The file for notifications; `None` keeps them in memory.
     pub events: Option<PathBuf>,
 }
@@ -187,11 +183,9 @@ impl OpenStorage {
             metadata,
             local_log: Some(log),
             node: None,
-            claim: None,
+            tenure: Tenure::Unclaimed,
             claim_lease: None,
-            postponed: None,
             lock: None,
-            unwritable_root: None,
             events,
         }
     }
@@ -313,13 +307,13 @@ async fn in_directory(
     };
 
     if writers != Writers::Command {
-        remembered.adopt(&*driver).await;
+        remembered.adopt(&*driver).await?;
     }
 
     let events = Some(home.join(EVENTS));
     Ok(OpenStorage {
         claim_lease: claim.as_ref().map(Claim::lease),
-        claim,
+        tenure: claim.into(),
         lock: Some(lock),
         ..OpenStorage::with_local_log(driver, metadata, events)
     })
@@ -426,8 +420,9 @@ async fn in_bucket(
         may_write.then(|| claimant(directory.as_ref(), instance, Liveness::Answers, is_command));
 
     let lease = ClaimLease::pending();
-    let claiming = claim_or_postpone(start, Arc::clone(&driver), claimant, lease.clone());
-    let BucketClaim { claim, postponed } = Box::pin(claiming).await?;
+    let claiming =
+        bucket_claim::claim_or_postpone(start, Arc::clone(&driver), claimant, lease.clone());
+    let tenure = Box::pin(claiming).await?;
 
     let claim_lease = may_write.then_some(lease);
     let driver: Arc<dyn Driver> = match &claim_lease {
@@ -444,134 +439,8 @@ async fn in_bucket(
     };
     Ok(OpenStorage {
         bucket,
-        claim,
+        tenure,
         claim_lease,
-        postponed,
         ..storage
     })
-}
-
-/// The outcome of a claim on a bucket. A read-only registry has neither part, nor has a command on a full bucket.
-#[derive(Debug)]
-struct BucketClaim {
-    claim: Option<Claim>,
-    postponed: Option<PostponedClaim>,
-}
-
-impl BucketClaim {
-    fn now(claim: Option<Claim>) -> Self {
-        Self {
-            claim,
-            postponed: None,
-        }
-    }
-
-    fn later(postponed: Option<PostponedClaim>) -> Self {
-        Self {
-            claim: None,
-            postponed,
-        }
-    }
-}
-
-/// A bucket that fails is claimed while the server serves pulls.
-async fn claim_or_postpone(
-    start: BucketStart,
-    driver: Arc<dyn Driver>,
-    claimant: Option<Claimant>,
-    lease: ClaimLease,
-) -> Result<BucketClaim> {
-    if start.postponed().is_none() {
-        let claimed = claim_unless_refused(&start, &driver, claimant.clone(), &lease).await;
-        // An attempt that meets an outage postpones the start.
-        if start.postponed().is_none() {
-            return claimed;
-        }
-    }
-
-    let after_outage = tokio::spawn(async move {
-        let claimed = claim_unless_refused(&start, &driver, claimant, &lease).await?;
-        let Some(when_it_has_room) = claimed.postponed else {
-            return Ok(claimed.claim);
-        };
-
-        // The outage is over, but the bucket is full or refuses writes.
-        start.complete("", "");
-        when_it_has_room.await?
-    });
-    let postponed: PostponedClaim = AbortOnDropHandle::new(after_outage);
-    Ok(BucketClaim::later(Some(postponed)))
-}
-
-/// A bucket that refuses writes, or did a moment ago, is also claimed while the server serves pulls.
-async fn claim_unless_refused(
-    start: &BucketStart,
-    driver: &Arc<dyn Driver>,
-    claimant: Option<Claimant>,
-    lease: &ClaimLease,
-) -> Result<BucketClaim> {
-    let claiming = Box::pin(claim_bucket(start, driver, claimant.clone(), lease.clone()));
-    let Some(claimant) = claimant else {
-        return Ok(BucketClaim::now(claiming.await?));
-    };
-
-    if !claimant.is_command && full::is_being_freed(&**driver).await {
-        start.remembered.check_store(&**driver).await?;
-        // A claim would wait for the removals of another process now, and delay the pulls.
-        tracing::warn!("{}", full::WAS_FULL);
-    } else {
-        let refusal = match claiming.await {
-            Err(error) if full::is_refusal(&error) => error,
-            claimed => return Ok(BucketClaim::now(claimed?)),
-        };
-
-        if let Some(cause) = store_error(&refusal) {
-            lease.set_refusal(cause);
-        }
-
-        if !claimant.is_command {
-            full::log_refusal(&refusal);
-        } else if let Some(holder) = Claim::holder(&**driver).await? {
-            return Err(refusal.context(full::where_to_run(&holder)));
-        }
-    }
-
-    let postponed = full::claim_later(driver, claimant, lease).await?;
-    Ok(BucketClaim::later(postponed))
-}
-
-/// Completes the start of a single registry. A read-only one has no claimant.
-async fn claim_bucket(
-    start: &BucketStart,
-    driver: &Arc<dyn Driver>,
-    claimant: Option<Claimant>,
-    lease: ClaimLease,
-) -> Result<Option<Claim>> {
-    let take = || async {
-        start.remembered.check_store(&**driver).await?;
-        let Some(claimant) = claimant.clone() else {
-            return anyhow::Ok(None);
-        };
-
-        let is_server = !claimant.is_command;
-        let claim = Claim::take_or_resume(Arc::clone(driver), claimant).await?;
-        if is_server {
-            start.remembered.adopt(&**driver).await;
-        }
-        Ok(Some(claim))
-    };
-    let claim = start.claim(take).await.map_err(|error| {
-        let Some(bucket) = BucketLocation::of(&start.kind) else {
-            return error;
-        };
-        match error.downcast::<ClaimError>() {
-            Ok(claim_error) => bucket.refused(claim_error),
-            Err(other) => other,
-        }
-    })?;
-
-    let claim = claim.map(|claim| claim.with_lease(lease));
-    // Only a node joins under the ids of its last start.
-    start.complete("", "");
-    Ok(claim)
 }

@@ -23,6 +23,7 @@ mod replication;
 mod retention;
 mod server;
 mod storage;
+mod teams;
 mod upstream;
 mod verify;
 
@@ -48,6 +49,7 @@ pub use member::{MemberMetrics, RaftRole, RaftStatus};
 pub use notifications::EndpointFigures;
 pub use replication::PeerFigures;
 pub use retention::RetentionMetrics;
+pub use teams::{NamespaceMetrics, TokenMetrics};
 pub use upstream::{MirrorSpace, UpstreamMetrics};
 pub use verify::VerifyMetrics;
 
@@ -66,6 +68,8 @@ struct RegistryFamilies {
     verify: VerifyMetrics,
     replication: replication::ReplicationMetrics,
     retention: RetentionMetrics,
+    namespaces: NamespaceMetrics,
+    tokens: TokenMetrics,
     last_known: LastKnownMetrics,
     http: http::HttpMetrics,
     storage: storage::StorageMetrics,
@@ -94,6 +98,8 @@ impl Metrics {
             verify: VerifyMetrics::register(&mut registry),
             replication: replication::ReplicationMetrics::register(&mut registry),
             retention: RetentionMetrics::register(&mut registry),
+            namespaces: NamespaceMetrics::register(&mut registry),
+            tokens: TokenMetrics::register(&mut registry),
             last_known: LastKnownMetrics::register(&mut registry),
             http: http::HttpMetrics::new(&mut registry),
             storage: storage::StorageMetrics::register(&mut registry),
@@ -119,6 +125,14 @@ impl Metrics {
     /// The metrics of the disk cache.
     pub fn disk_cache(&self) -> DiskCacheMetrics {
         self.0.disk_cache.clone()
+    }
+
+    pub fn namespaces(&self) -> NamespaceMetrics {
+        self.0.namespaces.clone()
+    }
+
+    pub fn tokens(&self) -> &TokenMetrics {
+        &self.0.tokens
     }
 
     /// The metrics of retention and quotas.

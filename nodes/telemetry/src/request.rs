@@ -136,6 +136,24 @@ pub fn token_used(id: &str) {
     add(&LogContext::current(), &[("auth.token.id", Some(id))]);
 }
 
+/// All later lines of the request name the manifest that it gets.
+pub fn sending_manifest(digest: &str) {
+    add(
+        &LogContext::current(),
+        &[("http.response.digest", Some(digest))],
+    );
+}
+
+/// The registry has refused the request for what its client is, or asks for. Call it with the request's context.
+pub fn denied(status: u16, reason: Option<&str>) {
+    tracing::warn!(
+        audit = "denied",
+        http.response.status = status,
+        reason,
+        "request denied"
+    );
+}
+
 /// The access check passed.
 pub fn authorized() {
     tracing::info!("authorized request");

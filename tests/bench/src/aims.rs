@@ -54,8 +54,8 @@ const ROUND_TRIPS: [(&str, f64); 5] = [
     ("trips-push", 12.0),
     ("trips-cold-pull", 6.0),
     ("trips-warm-pull", 3.0),
-    ("trips-tag-move", 3.0),
-    ("trips-tag-undo", 3.0),
+    ("trips-tag-move", 4.0),
+    ("trips-tag-undo", 4.0),
 ];
 
 /// The aims whose rows and servers took part.

@@ -1,8 +1,12 @@
 //! `roadstead --server`: the local commands, with the rights of the web UI.
 
+mod auditors;
+mod find;
 mod former_digests;
+mod progress;
 mod refusals;
 mod rights;
+mod teams;
 mod without_rules;
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -38,6 +42,17 @@ struct Laptop {
 
 fn basic(user: &str) -> String {
     BASE64_STANDARD.encode(format!("{user}:{}", password(user)))
+}
+
+impl Guarded {
+    fn client_of(&self, user: &str) -> Client {
+        let login = format!("Basic {}", basic(user));
+        self.registry.client().authorized(login)
+    }
+
+    fn laptop_of(&self, user: &str) -> Laptop {
+        Laptop::of(user, &self.registry.url())
+    }
 }
 
 fn host(url: &str) -> &str {

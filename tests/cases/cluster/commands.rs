@@ -132,7 +132,7 @@ fn a_registry_on_a_bucket_takes_many_commands_during_a_collection() {
     let (seaweed, upstream) = (Seaweed::start(), MockUpstream::start());
     let options = Options::default().storage(seaweed.storage("commands"));
     let registry = Registry::roadstead(options.yaml(&keys(&upstream)));
-    commands_work_during_a_collection(&registry.client(), &registry.config());
+    commands_work_during_a_collection(&registry.client(), &registry.config_at_another_machine());
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn an_idle_registry_sends_few_requests_and_knows_new_damage_at_the_first_pull() 
     let verify = command().args(["verify", "--content"]);
     verify.arg(registry.config()).deadline(DEADLINE).fails();
     repository.blob(&layer.digest).expect_status(404);
-    takes_commands(&registry.config(), &proxy);
+    takes_commands(&registry.config_at_another_machine(), &proxy);
     repository.push("v1", &image);
     repository.assert_serves("v1", &image);
 }

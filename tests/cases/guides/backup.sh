@@ -8,6 +8,14 @@ image=$(push team/app:v1)
 layer=$(crane manifest "$registry/team/app:v1" | jq --raw-output '.layers[0].digest')
 token=$(roadstead token create ci --repositories 'team/**' --actions pull --expires 1d --config config.yml)
 follow backup
+follow keep-several
+printed "^ *2 .* 1 "
+mkdir --parents /etc/cron.d
+follow every-night
+crontab=$(cut --delimiter " " --fields 7- /etc/cron.d/roadstead-backup)
+sh -c "${crontab//\/etc\/roadstead\//}" >/guide/out 2>&1
+printed "^backup 3 .* is verified" "keeps 3 backups"
+cannot every-night.2 "the cases of the chart run the command in the image"
 
 stop
 rm --recursive /var/lib/registry/*
@@ -29,26 +37,28 @@ follow verify
 follow repairs
 crane validate --remote "$registry/team/app:v1"
 
-# The same registry moves into a bucket as the page restores one. Its backup is then served from a directory.
+# The same registry moves into a bucket by a restore. Its backup in a bucket then returns to the directory.
 stop
 mkdir /srv/store
 export AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret
 weed server -dir=/srv/store -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=16 -volume.max=20 -s3 \
     >/guide/store.log 2>&1 3>&- &
-rclone config create store s3 provider=SeaweedFS env_auth=true endpoint=http://127.0.0.1:8333 >/guide/out 2>&1
-eventually rclone copy /guide/content store:my-bucket/elsewhere
-rclone copy /backup/registry store:my-bucket/root
-rm --recursive /backup /var/lib/registry/*
+eventually curl --silent --fail --request PUT --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret http://127.0.0.1:8333/my-bucket
 bucket="s3: {bucket: my-bucket, rootdirectory: /root, region: us-east-1, regionendpoint: 'http://127.0.0.1:8333'}"
-settings="${settings/filesystem: \{rootdirectory: \/var\/lib\/registry\}/$bucket}" configure
+echo "${settings/filesystem: \{rootdirectory: \/var\/lib\/registry\}/$bucket}" >config.yml
+unset -f roadstead
+follow restore
+rm --recursive /backup /var/lib/registry/*
+restart
 same "$(digest team/app:v1)" "$image"
 log_in ann ann-secret
 later=$(push team/app:v2)
-follow a-bucket
+yaml to-a-bucket | sed "s|my-backups|my-bucket|; s|https://s3.example.com|http://127.0.0.1:8333|; s/ACCESS_KEY/key/; s/SECRET_KEY/secret/" >offsite.yml
+follow to-a-bucket.2
 
 stop
 echo "$settings" >config.yml
-follow restore
+roadstead backup --restore offsite.yml --config config.yml >/guide/out 2>&1
 restart
 log_in ci "$token"
 same "$(digest team/app:v2)" "$later"

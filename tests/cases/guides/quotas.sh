@@ -7,5 +7,5 @@ refused "tag v1 of team/app is immutable, and has another image" push team/app:v
 push team/app:v1-SNAPSHOT
 push team/app:v1-SNAPSHOT
 follow usage
-printed "^REPOSITORY +TAGS +MANIFESTS +SIZE +UNTAGGED +RESTORABLE +IN USE" "^team/app +2 +3 " "^team/ .* 50.0 GB" \
+printed "^NAMESPACE +REPOSITORIES +OWN +SHARED" "^REPOSITORY +TAGS +MANIFESTS +SIZE +UNTAGGED +RESTORABLE +IN USE" "^team/app +2 +3 " "^team/ .* 50.0 GB" \
     "^team/ci/ .* 10.0 GB" "^Untagged" "^Free space"

@@ -30,11 +30,21 @@ roadstead retention run --config config.yml
 same "$(tags ci/tool)" "latest v1"
 
 configure rules.3
+tag_new web/app v1.0 v2.0-rc1 v2.0-rc2 main
+tag_new web/cache a b c
+roadstead retention run --config config.yml
+same "$(tags web/app)" "main v1.0 v2.0-rc2"
+same "$(tags web/cache)" "b c"
+
+configure rules.4
 tag_new copies/app old new
 roadstead retention run --config config.yml
 same "$(tags copies/app)" "new old"
 
 configure freed-space
+roadstead retention run --config config.yml
+
+configure build-caches
 roadstead retention run --config config.yml
 
 # Pods need a kubelet, so this stands for a cluster with images of this registry and of another.

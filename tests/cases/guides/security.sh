@@ -8,6 +8,11 @@ same "$(tail --lines 1 /guide/out | cut --delimiter ';' --fields 2)" " login by 
 
 log_in ann ann-secret
 poisoned=$(push team/app:v1)
+DIGEST=$(crane manifest "$registry/team/app:v1" | jq --raw-output '.layers[0].digest')
+export DIGEST
+follow find-an-image
+printed "^REPOSITORY +IMAGE +FOUND AS +LAST PULL +PLATFORMS +TAGS" "^team/app +${poisoned:7:12} +layer .* v1$"
+
 yaml block-an-image | sed --regexp-extended "s/sha256:[0-9a-f]{64}/$poisoned/" >>config.yml
 kill -HUP "$server"
 eventually grep --quiet "blocked digests reloaded" /guide/log

@@ -19,6 +19,12 @@ eventually eval '! digest team/app:v1'
 denied digest team/app:v1
 follow review-after-a-restore
 
+configure robots-in-access-rules
+follow robots-in-access-rules.2
+log_in deploy "$(grep ^roadstead_ /guide/out)"
+digest team/app:v1
+denied push team/app:v3
+
 base64url() {
     basenc --base64url --wrap 0 | tr --delete =
 }

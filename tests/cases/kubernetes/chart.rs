@@ -244,6 +244,35 @@ fn pods_are_replaced_when_their_configuration_or_secrets_change_and_only_then(ch
 }
 
 #[test]
+fn a_change_of_the_policy_or_of_a_password_replaces_no_pod() {
+    const POLICY: &str = r#"--set-json=configData={
+        "access": {"rules": [{"repositories": ["shop/**"], "admins": ["ann"]}]},
+        "quotas": [{"prefix": "*", "limit": "1GB"}],
+        "immutable": [{"repositories": ["**"], "tags": ["v*"]}],
+        "retention": {"rules": [{"repositories": ["**"], "tags": ["pr-*"], "keep": {"newest": 5}}]}}"#;
+
+    let chart = Chart::start();
+    let pods = |password: &str, more: &[&str]| {
+        let settings = format!(
+            "--set=cluster.enabled=true,secrets.clusterSecretRef=cluster,secrets.htpasswd=ann:$2y$05${password},\
+             storage=s3,s3.bucket=images,s3.region=eu-central-1,\
+             secrets.s3.accessKey={password},secrets.s3.secretKey={password},\
+             configData.mirrors.hub.remoteurl=https://hub.example,\
+             configData.mirrors.hub.username=ann,configData.mirrors.hub.password={password},\
+             replication.site=eu,replication.peers.us.remoteurl=https://us.example,\
+             replication.peers.us.pull[0].repositories[0]=shop/**,\
+             replication.peers.us.username=eu,replication.peers.us.password={password}"
+        );
+        let objects = chart.objects(&[more, &[&settings]].concat());
+        assert_consistent(&objects, &["cluster"]);
+
+        let templates = objects.workloads().map(|it| it["spec"]["template"].clone());
+        templates.collect::<Vec<_>>()
+    };
+    assert_eq!(pods("first", &[]), pods("second", &[POLICY]));
+}
+
+#[test]
 fn the_chart_is_well_formed_and_has_the_version_of_the_program() {
     let chart = deployed("helm");
     for helm in ["helm3", "helm"] {

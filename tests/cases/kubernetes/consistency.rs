@@ -122,6 +122,13 @@ fn sources_exist(objects: &Objects, workload: &Value, outside: &[&str]) {
             exists("ConfigMap", &volume["configMap"]["name"]),
             "{volume}"
         );
+        for from in each(&volume["projected"]["sources"]).map(|source| &source["secret"]) {
+            assert!(exists("Secret", &from["name"]), "{from}");
+            if let Some(own) = objects.find("Secret", text(&from["name"])) {
+                let key = text(&from["items"][0]["key"]);
+                assert!(own["data"][key].is_string(), "{from}");
+            }
+        }
     }
     let mounted: BTreeSet<&str> = each(&container(workload)["volumeMounts"])
         .map(|mount| text(&mount["name"]))

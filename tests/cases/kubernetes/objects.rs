@@ -152,7 +152,8 @@ impl Objects {
 }
 
 pub(super) fn pod(workload: &Value) -> &Value {
-    &workload["spec"]["template"]["spec"]
+    let job = workload.pointer("/spec/jobTemplate");
+    &job.unwrap_or(workload)["spec"]["template"]["spec"]
 }
 
 pub(super) fn container(workload: &Value) -> &Value {

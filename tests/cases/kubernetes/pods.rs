@@ -47,7 +47,10 @@ impl Kubelet {
     }
 
     fn workload(&self, workload: &str) -> &Value {
-        let mut workloads = self.objects.workloads();
+        let mut workloads = self
+            .objects
+            .workloads()
+            .chain(self.objects.of_kind("CronJob"));
         let found = workloads.find(|one| name(one) == workload);
         found.expect("a workload")
     }
@@ -198,6 +201,38 @@ impl Kubelet {
         self.machine
             .run("docker image rm localhost:5000/app; docker pull localhost:5000/app");
     }
+}
+
+#[test]
+fn the_backup_job_copies_the_images_of_a_running_registry() {
+    let chart = Chart::start();
+    let backup = "--set=backup.enabled=true,backup.existingClaim=backups";
+    let objects = chart.objects(&[&format!("--set=secrets.htpasswd={USERS}"), backup]);
+    drop(chart);
+
+    let mut kubelet = Kubelet::start(objects);
+    let registry = "registry-roadstead";
+    kubelet.run(registry, 0, "--publish 5000:5000");
+    kubelet.pass("readinessProbe", registry);
+    kubelet.push();
+
+    // Only one machine can mount the registry's volume.
+    let job = "registry-roadstead-backup";
+    let affinity = &pod(kubelet.workload(job))["affinity"]["podAffinity"];
+    let beside = &affinity["requiredDuringSchedulingIgnoredDuringExecution"][0];
+    assert_eq!(beside["labelSelector"]["matchLabels"]["app"], registry);
+
+    kubelet.run(job, 0, "");
+    let ended = kubelet
+        .machine
+        .run(&format!("docker wait {job}-0; docker logs {job}-0"));
+    assert!(
+        ended
+            .text()
+            .starts_with("0\nbackup 1 in /backup/registry is verified: 1 tag"),
+        "{}",
+        ended.printed()
+    );
 }
 
 #[test]

@@ -56,9 +56,16 @@ fn logins_at_peers_come_from_secrets(chart: &Chart) {
         "REGISTRY_REPLICATION_PEERS_OLD_PASSWORD",
     );
     assert_eq!(own.as_deref(), Some("#S3cret"));
-    let source = json!({"secretKeyRef": {"name": "us-login", "key": "password"}});
-    let variable =
-        json!({"name": "REGISTRY_REPLICATION_PEERS_US_EAST_PASSWORD", "valueFrom": source});
+
+    let file = "replication_peers_us_east_password";
+    let source =
+        json!({"secret": {"name": "us-login", "items": [{"key": "password", "path": file}]}});
+    let volume = each(&pod(nodes)["volumes"]).find(|it| it["name"] == "passwords");
+    assert!(each(&volume.expect("a volume")["projected"]["sources"]).any(|it| *it == source));
+    let variable = json!({
+        "name": "REGISTRY_REPLICATION_PEERS_US_EAST_PASSWORDFILE",
+        "value": format!("/etc/roadstead/passwords/{file}"),
+    });
     assert!(each(&container(nodes)["env"]).any(|it| *it == variable));
 }
 

@@ -179,3 +179,27 @@ fn a_reload_takes_a_new_password_and_sends_it_to_no_former_upstream() {
     }
     assert!(!registry.log().contains("rotated"));
 }
+
+#[test]
+fn a_password_in_a_file_is_read_again() {
+    for auth in [UpstreamAuth::Basic, UpstreamAuth::Bearer] {
+        let (image, home) = (Image::new(160).build(), scratch());
+        let hub = hub(&image);
+        hub.require(auth);
+        hub.make_private("library/alpine");
+        hub.push("library/alpine", "4", &image);
+
+        let file = home.path().join("password");
+        std::fs::write(&file, format!("{PASSWORD}\n")).unwrap();
+        let login = format!("username: ann\npasswordfile: {}", file.display());
+        let registry = registry(&proxy(&hub.url(), &login));
+        let repository = registry.repository("library/alpine");
+        repository.assert_serves("3", &image);
+
+        hub.set_password("rotated-secret");
+        hub.revoke_tokens();
+        std::fs::write(&file, "rotated-secret").unwrap();
+        repository.assert_serves("4", &image);
+        assert!(!registry.log().contains("rotated-secret"));
+    }
+}

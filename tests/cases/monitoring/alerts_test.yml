@@ -18,6 +18,8 @@ tests:
       - {series: 'roadstead_storage_refuses_pushes{job="r", instance="node"}', values: '0x480'}
       - {series: 'roadstead_doubtful_settings{job="r", section="gc"}', values: '0x480'}
       - {series: 'roadstead_certificate_expiry_timestamp_seconds{job="r"}', values: '2592000x480'}
+      - {series: 'roadstead_token_next_expiry_timestamp_seconds{job="r", kind="robot"}', values: '2592000x480'}
+      - {series: 'roadstead_token_next_expiry_timestamp_seconds{job="r", kind="personal"}', values: '864000x480'}
       - {series: 'registry_notifications_pending_total{job="r", endpoint="ci"}', values: '0x10 500x10 0x460'}
       - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '0x10 1x2 0x468'}
       - {series: 'roadstead_notifications_orphaned{job="r"}', values: '0x10 9x20 0x450'}
@@ -63,6 +65,7 @@ tests:
       - {series: 'roadstead_storage_refuses_pushes{job="r", instance="b"}', values: '1x320'}
       - {series: 'roadstead_doubtful_settings{job="r", section="retention"}', values: '1x320'}
       - {series: 'roadstead_certificate_expiry_timestamp_seconds{job="r", certificate="/tls.crt"}', values: '864000x320'}
+      - {series: 'roadstead_token_next_expiry_timestamp_seconds{job="r", kind="robot"}', values: '864000x320'}
       - {series: 'registry_notifications_pending_total{job="r", endpoint="ci"}', values: '0+10x320'}
       - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '1x320'}
       - {series: 'roadstead_notifications_orphaned{job="r"}', values: '9x320'}
@@ -85,6 +88,7 @@ tests:
           - {labels: '{alertname="RoadsteadStorageRefusesPushes"}', value: 1}
           - {labels: '{alertname="RoadsteadDoubtfulSettings"}', value: 1}
           - {labels: '{alertname="RoadsteadCertificateExpires"}', value: 1}
+          - {labels: '{alertname="RoadsteadRobotTokenExpires"}', value: 1}
           - {labels: '{alertname="RoadsteadNotificationsWait"}', value: 1}
           - {labels: '{alertname="RoadsteadNotificationsSetAside"}', value: 1}
           - {labels: '{alertname="RoadsteadNotificationsOrphaned"}', value: 1}

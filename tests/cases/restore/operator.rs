@@ -93,10 +93,10 @@ fn delete_image(registry: &Registry) {
     app.delete_manifest(&digest(&image(1))).expect_status(202);
 }
 
-fn deleted_in_bucket(seaweed: &Seaweed) -> (FaultProxy, Registry) {
+fn deleted_in_bucket(seaweed: &Seaweed, options: Options) -> (FaultProxy, Registry) {
     let proxy = FaultProxy::to(seaweed.addr());
     let storage = seaweed::storage(&proxy.addr().to_string(), "operator");
-    let registry = Registry::roadstead(Options::default().storage(storage).yaml(UNDO));
+    let registry = Registry::roadstead(options.storage(storage).yaml(UNDO));
     let (app, content) = (registry.repository("app"), image(1));
     app.push("v0", &content);
     for tag in 1..IN_BUCKET {
@@ -164,13 +164,21 @@ fn ctrl_c_stops_a_remote_restoration() {
 
 #[test]
 fn ctrl_c_stops_a_restoration_in_a_bucket_and_a_repetition_finishes_it() {
-    let seaweed = Seaweed::start();
-    let (proxy, mut registry) = deleted_in_bucket(&seaweed);
+    let (seaweed, state) = (Seaweed::start(), scratch());
+    let keys = format!("metadata: {}\n", json!({"dir": state.path()}));
+    let (proxy, mut registry) = deleted_in_bucket(&seaweed, Options::default().yaml(&keys));
     let app = registry.repository("app");
     let wait_for_put = |text: &str| {
         let is_it = |it: &String| it.starts_with("PUT") && it.contains(text);
         wait_until(text, DEADLINE, || proxy.seen().iter().any(is_it));
     };
+
+    // Without a socket, the commands take the mailbox.
+    for file in state.path().read_dir().unwrap().flatten() {
+        if file.path().extension().is_some_and(|it| it == "sock") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
 
     // Before the registry has taken the command.
     registry.process().signal(Signal::STOP);
@@ -196,7 +204,7 @@ fn ctrl_c_stops_a_restoration_in_a_bucket_and_a_repetition_finishes_it() {
 #[test]
 fn usage_reads_a_deleted_image_once_for_all_its_tags() {
     let seaweed = Seaweed::start();
-    let (proxy, registry) = deleted_in_bucket(&seaweed);
+    let (proxy, registry) = deleted_in_bucket(&seaweed, Options::default());
     succeeds(&registry.config(), "usage");
     let data = format!("{}/data", image(1).root().digest.hex());
     let asked = proxy.seen().iter().filter(|it| it.contains(&data)).count();
@@ -206,7 +214,7 @@ fn usage_reads_a_deleted_image_once_for_all_its_tags() {
 #[test]
 fn tags_of_one_repository_are_restored_side_by_side() {
     let seaweed = Seaweed::start();
-    let (proxy, registry) = deleted_in_bucket(&seaweed);
+    let (proxy, registry) = deleted_in_bucket(&seaweed, Options::default());
     proxy.set(ProxyFault::Late(Duration::from_millis(30)));
     succeeds(&registry.config(), RESTORE_ALL);
     // Each tag is read back before its turn ends, so two writes in a row overlap.

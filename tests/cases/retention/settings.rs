@@ -64,7 +64,9 @@ fn restorations_and_marks_are_carried_out_and_name_the_difference() {
     retention(&registry.config(), &["run"]);
     let (rules, period) = (("[v3]", "[v3, prod]"), ("rules:", "inuse: 900h, rules:"));
     let restored = with_edit(&registry.config(), rules, &["restore", "team/app"]);
-    let is_warned = restored.stderr.contains("(retention.rules); restart");
+    let is_warned = restored
+        .stderr
+        .contains("(retention.rules); give the registry");
     assert!(
         restored.status.success() && is_warned,
         "{}",

@@ -118,7 +118,7 @@ fn commands_say_what_is_untagged_restorable_and_in_use() {
     for (table, more) in [(plain.text(), ""), (usage("--wide").text(), parts)] {
         let names: Vec<_> = table
             .lines()
-            .take(1)
+            .filter(|line| line.starts_with("REPOSITORY"))
             .flat_map(str::split_whitespace)
             .collect();
         assert_eq!(
@@ -204,7 +204,8 @@ fn a_rule_frees_overwritten_images_of_its_repositories() {
     let tag = "docker/registry/v2/repositories/team/damaged/_manifests/tags/v1/current/link";
     std::fs::write(registry.root().join(tag), digest(&image(9))).expect("a link");
     let printed = retention(&registry.config(), &["run", "--include-digest-only"]);
-    assert_eq!(printed.matches("removed: untagged").count(), 2, "{printed}");
+    assert_eq!(printed.matches("removed: untagged").count(), 3, "{printed}");
+    assert_eq!(printed.matches("stays while it is in use").count(), 1);
     collect(&registry, &[]);
     registry.restart();
     assert_used_image_is_left(&registry, "team/app", &content);

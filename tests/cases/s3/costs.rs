@@ -56,6 +56,11 @@ impl Bench {
             "prefix=costs%2Froadstead%2Fretention%2Fpulls%2F",
         ];
         seen.retain(|asked| !goes_on.iter().any(|key| asked.contains(key)));
+
+        // The removal of an intent follows the answer.
+        seen.retain(|asked| {
+            !(asked.starts_with("DELETE ") && asked.contains("/roadstead/intents/"))
+        });
         seen
     }
 
@@ -175,8 +180,8 @@ fn everything_else(bench: &Bench, digest: &Digest) {
     });
     assert_eq!(
         put.len(),
-        2 * blobs + 8,
-        "link and head of each blob; a read and a write of data and revision, the tag's former digest, its index, the tag, and the journal: {put:?}"
+        2 * blobs + 9,
+        "link and head of each blob; a read and a write of data, the revision, the tag's former digest and version, the intent, its index, the tag, and the journal: {put:?}"
     );
     let tag = bench.asked(|repository| drop(repository.manifest("v1").expect_status(200)));
     assert_eq!(

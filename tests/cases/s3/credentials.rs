@@ -151,3 +151,43 @@ fn a_rotated_file_of_credentials_is_read_again() {
             .is_some_and(|it| it.contains("readers-key"))
     });
 }
+
+#[test]
+fn keys_in_files_are_read_again() {
+    let (seaweed, home, image) = (Seaweed::start(), scratch(), Image::new(1).build());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let [key_file, secret_file] = ["key", "secret"].map(|name| home.path().join(name));
+    let write = |(key, secret): (&str, &str)| {
+        std::fs::write(&key_file, format!("{key}\n")).expect("a file");
+        std::fs::write(&secret_file, format!("\u{feff}{secret}\r\n")).expect("a file");
+    };
+    write(ADMIN);
+
+    let storage = storage(&seaweed, "files").replace("disable: true", "disable: false");
+    let options = Options::default()
+        .storage(storage.replace(&seaweed.addr().to_string(), &proxy.addr().to_string()))
+        .env(
+            "REGISTRY_STORAGE_S3_ACCESSKEYFILE",
+            &key_file.display().to_string(),
+        )
+        .env(
+            "REGISTRY_STORAGE_S3_SECRETKEYFILE",
+            &secret_file.display().to_string(),
+        )
+        .env("AWS_EC2_METADATA_DISABLED", "true");
+    let registry = Registry::roadstead(options);
+    let (app, blob) = (registry.repository("app"), image.config());
+    app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
+
+    write(("readers-key", "another-secret-of-the-tests"));
+    proxy.set(ProxyFault::Refused(1, 403, "InvalidAccessKeyId"));
+    app.manifest("v1");
+    wait_until("redirects have the new key", super::SOON / 2, || {
+        let answer = app
+            .client()
+            .get(&app.path(&format!("blobs/{}", blob.digest)));
+        answer
+            .header("location")
+            .is_some_and(|it| it.contains("readers-key"))
+    });
+}

@@ -17,12 +17,13 @@ const PATIENCE: Duration = Duration::from_mins(2);
 
 type Steps = fn(&Scene<'_>);
 
-const SCENES: [(Steps, StallEnd); 10] = [
+const SCENES: [(Steps, StallEnd); 11] = [
     (a_deleted_blob_stays_deleted, StallEnd::Timeout),
     (a_deleted_manifest_stays_deleted, StallEnd::Timeout),
     (a_deleted_tag_stays_deleted, StallEnd::Timeout),
     (a_deleted_tag_stays_deleted, StallEnd::Status(504)),
     (a_tag_stays_rolled_back, StallEnd::Timeout),
+    (a_tag_keeps_the_next_image, StallEnd::BrokenConnection),
     (a_blob_that_is_pushed_again_stays, StallEnd::Timeout),
     (a_manifest_that_is_pushed_again_stays, StallEnd::Timeout),
     (a_tag_that_is_pushed_again_stays, StallEnd::Timeout),
@@ -108,6 +109,22 @@ fn a_tag_stays_rolled_back(scene: &Scene<'_>) {
     scene.repository.assert_serves("v1", &scene.image);
 }
 
+/// A push does not wait for the expiry of a write whose connection broke, so only the write's condition protects the tag.
+fn a_tag_keeps_the_next_image(scene: &Scene<'_>) {
+    let repository = &scene.repository;
+    let next = Image::new(101).build();
+    repository.push("v1", &Image::new(102).build());
+
+    let key = format!("/repositories/{}/{TAG}", repository.name());
+    let stalled = scene.proxy.stall_next("PUT", &key, scene.stall_end);
+    scene.push();
+    repository.push("v1", &next);
+
+    let answer = stalled.deliver();
+    assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
+    repository.assert_serves("v1", &next);
+}
+
 fn a_blob_that_is_pushed_again_stays(scene: &Scene<'_>) {
     scene.push();
     let link = scene.blob_link();
@@ -179,7 +196,10 @@ fn a_restoration_is_not_repeated_when_its_command_reaches_the_store_again() {
     let registry = Registry::roadstead(Options::default().storage(storage));
     let run = |arguments: [&str; 2]| {
         let command = command().args(arguments).arg("--config");
-        command.arg(registry.config()).deadline(PATIENCE).ok();
+        command
+            .arg(registry.config_at_another_machine())
+            .deadline(PATIENCE)
+            .ok();
     };
     let app = registry.repository("app");
     let [good, bad, fixed] = [1, 2, 3].map(|seed| Image::new(seed).build());

@@ -228,3 +228,29 @@ fn wait_for_removal(proxy: &FaultProxy, key: &str) {
         proxy.seen().iter().any(removes_key)
     });
 }
+
+#[test]
+fn status_says_that_pushes_work_if_only_another_record_is_denied() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "records");
+    let rules = "retention: {rules: [{repositories: [app], tags: [v1], keep: {newest: 1}}]}";
+    let registry = Registry::roadstead(Options::default().storage(storage).yaml(rules));
+    let run = |words: &str| {
+        let command = registry::command().args(words.split(' '));
+        command.arg("--config").arg(registry.config())
+    };
+
+    proxy.set(ProxyFault::Denied("PUT", "/roadstead/retention/pulls"));
+    registry
+        .repository("app")
+        .push("v1", &Image::new(1).build());
+    run("retention mark app:v1").fails();
+
+    let status = run("status").output().printed();
+    assert!(
+        status.contains("refuses some of the registry's own records"),
+        "{status}"
+    );
+    assert!(status.contains("Pulls and pushes work"), "{status}");
+}

@@ -55,8 +55,19 @@ fn with_identity_rule(config: &mut Value, good: &Path) {
     put(config, "access.identities[]", rule);
 }
 
-fn with_cloudfront(config: &mut Value) {
-    config["storage"] = json!({"s3": {"bucket": "a", "region": "a", "regionendpoint": "http://127.0.0.1:1", "accesskey": "a", "secretkey": "a"}});
+/// The file of this setting may take the place of a key.
+fn with_bucket(config: &mut Value, setting: &str) {
+    config["storage"] =
+        json!({"s3": {"bucket": "a", "region": "a", "regionendpoint": "http://127.0.0.1:1"}});
+    for key in ["accesskey", "secretkey"] {
+        if !setting.contains(key) {
+            config["storage"]["s3"][key] = json!("a");
+        }
+    }
+}
+
+fn with_cloudfront(config: &mut Value, setting: &str) {
+    with_bucket(config, setting);
     config["middleware"] = json!({"storage": [{"name": "cloudfront", "options": {"baseurl": "a.example", "keypairid": "a"}}]});
 }
 
@@ -103,7 +114,10 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
         }
     };
     let (location, _) = setting.rsplit_once('.').expect("a place");
-    let pair = json!({"certificate": certificate, "key": key});
+    let mut pair = json!({"certificate": certificate, "key": key});
+    if setting.ends_with("passwordfile") {
+        pair["username"] = json!("a");
+    }
     match location {
         "auth.htpasswd" => put(&mut config, location, json!({"realm": "a"})),
         "access.identities[]" => with_identity_rule(&mut config, good),
@@ -128,7 +142,12 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
             config["redis"] = json!({"addr": "127.0.0.1:1", "tls": {"enabled": true, "certificate": certificate, "key": key}});
         }
         "cluster.tls" => {}
-        "middleware.storage[].options" => with_cloudfront(&mut config),
+        "middleware.storage[].options" => with_cloudfront(&mut config, setting),
+        "storage.s3" => with_bucket(&mut config, setting),
+        "notifications.endpoints[].headerfiles" => {
+            let endpoint = json!({"name": "a", "url": "http://127.0.0.1:1"});
+            put(&mut config, "notifications.endpoints[]", endpoint);
+        }
         "storage.gcs" => config["storage"] = json!({"gcs": {"bucket": "a"}}),
         "proxy" | "mirrors.*" => put(&mut config, location, upstream(pair)),
         "replication.peers.*" => with_peer(&mut config, upstream(pair)),
@@ -218,6 +237,7 @@ fn each_setting_with_a_file_is_tested() {
 const HTTP: &[&str] = &["http."];
 const GATEWAY: &[&str] = &["gateway."];
 const OTHERS: &[&str] = &[
+    "notifications",
     "access.",
     "auth.",
     "cluster.",

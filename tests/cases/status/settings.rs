@@ -22,34 +22,39 @@ fn edit(file: &Path, change: impl FnOnce(&str) -> String) {
 
 #[test]
 fn changed_settings_are_a_problem_until_the_file_is_changed_back_or_the_restart() {
-    let (mut registry, debug) = observed(QUOTA);
+    const CATALOG: &str = "catalog: {maxentries: 1000}\n";
+    let (mut registry, debug) = observed(CATALOG);
     let config = registry.config();
     let started = fs::read_to_string(&config).unwrap();
     let changed = format!(
-        "{}immutable: [{{repositories: [private-name], tags: ['v*']}}]\n",
-        started.replace("1GB", "777MB")
+        "{}proxies: {{trusted: [10.77.0.0/16]}}\n",
+        started.replace("maxentries: 1000", "maxentries: 777777")
     );
 
     // No signal is needed.
     fs::write(&config, &changed).unwrap();
     wait_for_metric(&debug, "restart", 1);
-    let status = wait_for_problem(&config, &["`immutable`, `quotas`.", "restart"]);
+    let status = wait_for_problem(&config, &["`catalog.maxentries`, `proxies`.", "restart"]);
     assert!(
-        !status.contains("777MB") && !status.contains("private-name"),
+        !status.contains("777777") && !status.contains("10.77."),
         "{status}"
     );
 
     // Comments, other spellings and reloaded settings need no restart.
-    let reformatted = started.replace(QUOTA, "quotas:\n  - limit: 1000MB\n    prefix: 'team/'\n");
+    let reformatted = started.replace(CATALOG, "catalog:\n  maxentries: '1000'\n");
     let blocked = format!("access: {{blocked: ['sha256:{}']}}\n", "ab".repeat(32));
-    fs::write(&config, format!("# A comment\n{reformatted}{blocked}")).unwrap();
+    fs::write(
+        &config,
+        format!("# A comment\n{reformatted}{blocked}{QUOTA}"),
+    )
+    .unwrap();
     registry.process().signal(Signal::HUP);
     wait_for_metric(&debug, "restart", 0);
     wait_until_well(&config);
 
     fs::write(&config, &changed).unwrap();
     registry.process().signal(Signal::HUP);
-    wait_for_problem(&config, &["not in force: `immutable`, `quotas`."]);
+    wait_for_problem(&config, &["not in force: `catalog.maxentries`, `proxies`."]);
     registry.restart();
     wait_until_well(&config);
 }
@@ -72,7 +77,7 @@ fn a_login_and_rules_that_wait_for_a_restart_are_named() {
 
 #[test]
 fn usage_shows_the_quotas_of_the_running_registry() {
-    let mut registry = Registry::roadstead(Options::default().yaml(QUOTA));
+    let registry = Registry::roadstead(Options::default().yaml(QUOTA));
     let config = registry.config();
     registry
         .repository("team/app")
@@ -84,15 +89,23 @@ fn usage_shows_the_quotas_of_the_running_registry() {
         json!(limits)
     };
 
-    edit(&config, |text| {
+    // The registry does not watch the copy.
+    let copy = config.with_file_name("copy.yml");
+    fs::copy(&config, &copy).unwrap();
+    edit(&copy, |text| {
         text.replace("1GB}", "2GB}, {prefix: new, limit: 3GB}")
     });
-    assert_eq!(limits(), json!([1_000_000_000]));
-    let printed = usage().printed();
-    assert!(printed.contains("new/ is not in force"), "{printed}");
+    let of_copy = command().args(["usage", "--json"]).arg(&copy).ok();
+    assert_eq!(of_copy.json()["quotas"][0]["limit"], 1_000_000_000);
+    assert!(
+        of_copy.stderr.contains("new/ is not in force"),
+        "{of_copy:?}"
+    );
 
-    registry.restart();
-    assert_eq!(limits(), json!([2_000_000_000_u64, 3_000_000_000_u64]));
+    fs::copy(&copy, &config).unwrap();
+    wait_until("the quotas apply", DEADLINE, || {
+        limits() == json!([2_000_000_000_u64, 3_000_000_000_u64])
+    });
     assert!(!usage().printed().contains("in force"));
 }
 

@@ -25,6 +25,7 @@ fn references_tags_and_digests_are_found() {
     let (visitor, host) = (Visitor::anonymous(registry.client()), registry.addr());
     let digest = &one.root().digest;
     let by_digest = format!("team/app@{digest}");
+    let with_tag = [by_digest.as_str(), "team/app:v1"];
     for (text, expected) in [
         ("team/app:v1", &["team/app:v1"][..]),
         (&format!("docker pull {host}/team/app:v1"), &["team/app:v1"]),
@@ -41,9 +42,11 @@ fn references_tags_and_digests_are_found() {
         ("v1", &["team/app:v1", "web:v1"]),
         ("app:V2", &["team/app-tools:V2"]),
         ("web:v9", &["web"]),
-        (&digest.to_string(), &[&by_digest]),
-        (&format!("{:.12}", digest.hex()), &[&by_digest]),
-        (&format!("{host}/team/app:old@{digest}"), &[&by_digest]),
+        (&digest.to_string(), &with_tag),
+        (&digest.to_string().to_uppercase(), &with_tag),
+        (&format!("{:.12}", digest.hex()), &with_tag),
+        (&format!("{:.7}", digest.hex()), &[&by_digest]),
+        (&format!("{host}/team/app:old@{digest}"), &with_tag),
         (":v9", &[]),
         ("@", &[]),
     ] {
@@ -71,7 +74,7 @@ fn images_are_found_only_where_the_visitor_may_pull() {
     assert_eq!(found(&bob, "v1"), ["shop/a:v1"]);
     assert_eq!(
         found(&bob, &digest.to_string()),
-        [format!("shop/a@{digest}")]
+        [&format!("shop/a@{digest}"), "shop/a:v1"]
     );
     for hidden in ["secret/a:v1", "registry/secret/a:v1", "registry/secret/a"] {
         assert_eq!(found(&bob, hidden), [""; 0], "{hidden}");

@@ -7,11 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use roadstead_archive::{
-    ImageOutcome, ImageReply, ImageStatus, ImportBatch, ImportOptions, Layout, Observer, Progress,
-    Receiver, Renaming, Selection, import,
+    ImageOutcome, ImportOptions, Layout, Observer, Progress, Receiver, Renaming, Selection, import,
 };
+use roadstead_commands::{ImageReply, ImageStatus, ImportBatch};
 use roadstead_config::Config;
-use roadstead_content::{Content, HistoryQuery};
+use roadstead_content::Content;
+use roadstead_images::{ChangeFilter, HistoryQuery, history_page};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, ByteRange, ContentRange, Digest, Name};
 use roadstead_replication::FeedPage;
@@ -84,6 +85,7 @@ fn imports(path: &Path) -> bool {
         selection: Selection::new(&[], &[]).expect("no patterns"),
         renaming: Renaming::default(),
         overwrite: false,
+        undelivered: roadstead_archive::UndeliveredFiles::default(),
     };
     with_content(async |content| {
         let (mut found, no_peer) = (AnyImage(false), async |_: &_, _: &_| Ok(None));
@@ -194,11 +196,17 @@ fn journal(bytes: &[u8]) -> bool {
             let query = HistoryQuery {
                 name: &name,
                 only: None,
+                filter: ChangeFilter::default(),
                 from: 0,
                 rows: 100,
                 is_grouped,
             };
-            let page = Box::pin(content.backend.journal.page(&query)).await;
+            let page = Box::pin(history_page(
+                &content.backend.store,
+                &content.backend.journal,
+                &query,
+            ))
+            .await;
             has_rows |= page.is_ok_and(|it| !it.rows.is_empty());
         }
         has_rows

@@ -155,6 +155,7 @@ impl Fault {
             }
             Self::FullStorage => {
                 announce("the storage is full");
+                site.model.borrow_mut().was_full = true;
                 let filling = trouble_storage(cluster, lasts, |faults| &mut faults.is_full, true);
                 tokio::join!(filling, perhaps_restart(cluster, node));
             }
@@ -192,6 +193,7 @@ pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
         Moment("put", "docker/"),
         Moment("put", "roadstead/retention/"),
         Moment("put", "-notes-"),
+        Moment("put", "/intents/"),
         Moment("list", "docker/"),
         Moment("list", "/sha256/"),
         Moment("delete", "docker/"),

@@ -214,6 +214,7 @@ pub(crate) async fn run(mut plan: Plan) {
     history.workload.finish_slow_pushes().await;
     history.workload.abandon_push().await;
     webhooks::check_events(&history.site).await;
+    Box::pin(journal::check_tags_are_explained(&history.site)).await;
     history.check_garbage().await;
     history.check_images().await;
     Box::pin(replication::check_arrival(&history.site)).await;

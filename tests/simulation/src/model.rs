@@ -51,6 +51,8 @@ pub(crate) struct Model {
     pub(crate) restorations: Vec<usize>,
     /// The times at which a node has lost its queue of events.
     pub(crate) lost_queues: Vec<Time>,
+    /// A full storage takes deletions without their records.
+    pub(crate) was_full: bool,
     pub(crate) faults: Periods,
     /// Orderly stops of nodes.
     pub(crate) restarts: Periods,
@@ -78,6 +80,7 @@ impl Model {
             signings: Vec::new(),
             restorations: Vec::new(),
             lost_queues: Vec::new(),
+            was_full: false,
             faults: Periods::default(),
             restarts: Periods::default(),
             rollbacks: Periods::default(),

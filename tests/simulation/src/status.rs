@@ -100,8 +100,8 @@ pub(crate) async fn drill(site: &Site, fault: impl AsyncFnOnce(Duration)) {
     check_all_is_well(site).await;
 }
 
-/// The problems, except for two that the workload causes on purpose: a full quota, and tags whose deletion a fault has interrupted
-/// before the history had it. The model notices any other tag that is missing.
+/// The problems, except for two that the workload causes on purpose: a full quota, and tags that a full storage has let clients
+/// delete without a record. The model notices any other tag that is missing.
 pub(crate) async fn ask(site: &Site) -> Vec<String> {
     let began = Instant::now();
     let mut problems = if site.cluster.settings.set_up.is_single() {
@@ -113,9 +113,11 @@ pub(crate) async fn ask(site: &Site) -> Vec<String> {
         trace::violated(&[], format_args!("the status takes {:?}", began.elapsed()));
     }
 
+    let was_full = site.model.borrow().was_full;
     problems.retain(|sentence| {
-        !is_about_quota(sentence)
-            && !sentence.contains("missing from the storage without a deletion")
+        let is_unrecorded =
+            was_full && sentence.contains("missing from the storage without a deletion");
+        !is_about_quota(sentence) && !is_unrecorded
     });
     trace::record(
         trace::Detail::Clients,

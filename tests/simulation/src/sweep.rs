@@ -1,4 +1,4 @@
-//! Fails each request to the storage in turn, during one change of a registry with default settings.
+//! Fails each request to the storage in turn, during one change of a registry with default settings and a webhook.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,17 +9,20 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Client, Push};
 use crate::history::{check_service, succeeds_in_time};
 use crate::image::{Image, Repository, Tag};
-use crate::settings::{SetUp, Settings};
+use crate::settings::{Feature, SetUp, Settings};
 use crate::site::{SETTLING, Site};
 use crate::storage::traffic::{StepFailure, StorageRequest, Trap};
-use crate::world::{clock, trace};
-use crate::{inspection, operator, status};
+use crate::world::clock::{self, Time};
+use crate::world::trace;
+use crate::{inspection, journal, operator, status, webhooks};
 
 /// A bucket's driver repeats a request for 20 s.
 const FAILS_FOR: Duration = Duration::from_secs(25);
 
 /// A collection may wait for the lease and the signed requests of a killed node, and then for its next attempt.
 const ENDS_WITHIN: Duration = Duration::from_mins(3);
+
+const DOUBTS_END_WITHIN: Duration = Duration::from_mins(2);
 
 /// Longer than the push window, and shorter than the periods for which doubt keeps an image.
 const PAST_WINDOW: Duration = Duration::from_hours(48);
@@ -66,9 +69,12 @@ struct Sweep {
 
 /// Passes the change's requests to `on_steps`, up to the failed one.
 pub(crate) async fn run(case: SweepCase, on_steps: impl FnOnce(Vec<Step>)) {
-    let site = Site::start(Settings::smallest(case.set_up));
+    let mut settings = Settings::smallest(case.set_up);
+    settings.features.push(Feature::Webhooks);
+    let site = Site::start(settings);
     let sweep = Box::pin(Sweep::prepare(Rc::clone(&site), case.change)).await;
 
+    let began = clock::now();
     let failing = sweep.attempt_with(Trap::new(case.step, case.failure));
     let (has_succeeded, trap) = site
         .during(|model| &mut model.faults, Box::pin(failing))
@@ -82,6 +88,7 @@ pub(crate) async fn run(case: SweepCase, on_steps: impl FnOnce(Vec<Step>)) {
     inspection::check(&site);
 
     Box::pin(sweep.check_result()).await;
+    Box::pin(sweep.check_record(began)).await;
     Box::pin(sweep.check_undo()).await;
     Box::pin(sweep.check_garbage()).await;
     status::check_all_is_well(&site).await;
@@ -227,6 +234,22 @@ impl Sweep {
                 "the repeated request leaves the tag with another image",
             );
         }
+    }
+
+    /// Whichever attempt has changed the tag, the history and the webhook tell of it once, with its former image.
+    async fn check_record(&self, began: Time) {
+        let former = match self.change {
+            SweptChange::Collect => return,
+            SweptChange::Push => None,
+            _ => Some(&self.present.top.digest),
+        };
+        let (tag, image) = self.result();
+        let new = image.map(|image| &image.top.digest);
+
+        // The event is queued before the entry, and a doubtful change is given up within this time.
+        sleep(DOUBTS_END_WITHIN).await;
+        journal::check_last_change(&self.site, &tag, former, new).await;
+        webhooks::check_change(&self.site, began, &tag, former, new);
     }
 
     async fn check_undo(&self) {

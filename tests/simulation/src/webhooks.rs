@@ -1,15 +1,18 @@
 //! The endpoint of webhooks, and the events that it has to get.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
 use http_body_util::Collected;
+use roadstead_oci::Digest;
 use serde::Deserialize;
 use tokio::time::sleep;
 
 use crate::cluster::wait_until;
 use crate::counts::count;
+use crate::image::Tag;
 use crate::model::{Attempt, Change, Model};
 use crate::site::Site;
 use crate::world::clock::{self, Time};
@@ -32,6 +35,7 @@ struct Envelope {
 
 #[derive(Deserialize)]
 struct Event {
+    id: String,
     action: String,
     target: Target,
 }
@@ -41,6 +45,8 @@ struct Target {
     repository: String,
     digest: Option<String>,
     tag: Option<String>,
+    #[serde(rename = "previousDigest")]
+    previous_digest: Option<Digest>,
 }
 
 impl Endpoint {
@@ -89,6 +95,7 @@ impl Endpoint {
         let is_its_event = |Event {
                                 action: sent,
                                 target,
+                                ..
                             }: &Event| {
             sent == action
                 && image
@@ -125,5 +132,35 @@ pub(crate) async fn check_events(site: &Site) {
         };
         let problem = format!("no event has arrived for {change:?}, acknowledged at {at:?}");
         trace::violated(&[subject], problem);
+    }
+}
+
+/// Since `began`, the endpoint has to have got one event of this change. It may arrive twice.
+pub(crate) fn check_change(
+    site: &Site,
+    began: Time,
+    tag: &Tag,
+    former: Option<&Digest>,
+    new: Option<&Digest>,
+) {
+    let endpoint = site.endpoint.as_ref().expect("a history with webhooks");
+    let action = if new.is_some() { "push" } else { "delete" };
+    let is_of_change = |event: &Event| {
+        event.action == action
+            && event.target.tag.as_ref() == Some(&tag.name)
+            && event.target.digest.as_deref() == new.map(Digest::as_str)
+            && event.target.previous_digest.as_ref() == former
+    };
+
+    let accepted = endpoint.accepted.borrow();
+    let events = accepted
+        .iter()
+        .filter(|(at, event)| *at >= began && is_of_change(event));
+    let ids: BTreeSet<_> = events.map(|(_, event)| &event.id).collect();
+
+    // The repeated push of a new tag has an event of its own, which looks the same.
+    if ids.is_empty() || (ids.len() > 1 && former.is_some()) {
+        let problem = format!("{} events tell of the change", ids.len());
+        trace::violated(&[tag.to_string()], problem);
     }
 }

@@ -125,7 +125,7 @@ fn rare_operations_lose_no_image_and_leave_no_garbage() {
 
 /// The part `simulation` of the full tier sweeps all changes in all set-ups.
 #[test]
-fn a_failure_at_any_step_of_a_tag_change_has_only_the_known_effects() {
+fn a_failure_at_any_step_of_a_tag_change_loses_no_record() {
     let printed = simulate(&[
         "--sweep=move,delete-tag,delete-image",
         "--set-up=single-directory",
@@ -298,10 +298,10 @@ fn pushes_and_pulls_stay_within_their_round_trips_and_raft_entries() {
         ("requests of a cold pull", 16.0),
         ("round trips of a warm pull", 1.0),
         ("requests of a warm pull", 1.0),
-        ("round trips of a tag move", 3.0),
+        ("round trips of a tag move", 4.0),
         ("requests of a tag move", 18.0),
-        ("round trips of a tag move with undo", 5.0),
-        ("requests of a tag move with undo", 20.0),
+        ("round trips of a tag move with undo", 4.0),
+        ("requests of a tag move with undo", 19.0),
     ] {
         let figure = printed.lines().find_map(|line| line.strip_suffix(meaning));
         let figure: f64 = figure.unwrap().trim().parse().unwrap();

@@ -54,7 +54,7 @@ fn a_star_means_every_action_but_admin() {
     assert_eq!(actions("'*'"), [Pull, Push, Delete, Catalog]);
     assert_eq!(actions("push, pull, push"), [Pull, Push]);
     let reported = rule("repositories: [a], users: [u], actions: [psh]").unwrap_err();
-    let expected = "access.rules[0].actions[0] (line 5): \"psh\" is not one of pull, push, delete, catalog, *, admin; \
+    let expected = "access.rules[0].actions[0] (line 5): \"psh\" is not one of pull, push, delete, catalog, *, audit, admin; \
                     did you mean push?";
     assert_eq!(reported, [expected]);
 }

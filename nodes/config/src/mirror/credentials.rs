@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::reader::SettingReader;
 use crate::scalar;
-use crate::secret::Secret;
+use crate::secret::{Secret, SecretSource};
 use crate::url::HttpUrl;
 
 /// Settings under `proxy`, a mirror or a peer: the credentials for that registry.
@@ -20,7 +20,8 @@ pub enum MirrorCredentials {
         /// `username` (text): login for that registry. Default: none.
         username: String,
         /// `password` (secret): its password, or an access token. Required with `username`.
-        password: Secret,
+        /// `passwordfile` (path): Roadstead only; a [file](security.md#secrets-in-files) in place of `password`.
+        password: SecretSource,
     },
     /// `token` (secret): identity token, in place of `username`. Default: none. Docker's name is `identitytoken`.
     IdentityToken(Secret),
@@ -37,7 +38,7 @@ pub enum MirrorCredentials {
 impl MirrorCredentials {
     pub(super) fn read(mirror: &mut SettingReader<'_>, remote_url: Option<&HttpUrl>) -> Self {
         let username = mirror.text("username");
-        let password = mirror.secret("password");
+        let password = mirror.secret_or_file("password");
         let token = mirror.secret("token");
         let command = mirror.path("exec.command");
         let lifetime = mirror.read("exec.lifetime", scalar::duration);
@@ -70,7 +71,7 @@ impl MirrorCredentials {
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         Some(Self::Password {
             username: decoded(username),
-            password: decoded(password).into(),
+            password: SecretSource::Written(decoded(password).into()),
         })
     }
 }

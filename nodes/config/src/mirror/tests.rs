@@ -62,7 +62,7 @@ fn the_url_may_have_the_login() {
     assert_eq!(reported, [""; 0]);
     let credentials = MirrorCredentials::Password {
         username: "me".to_owned(),
-        password: Secret::from("s:cret".to_owned()),
+        password: Secret::from("s:cret".to_owned()).into(),
     };
     assert_eq!(proxy.unwrap().credentials, credentials);
 }

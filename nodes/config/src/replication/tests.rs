@@ -177,7 +177,7 @@ fn variables_set_peers() {
     assert_eq!(peer.pull[0].repositories, ["**"]);
     let login = MirrorCredentials::Password {
         username: "eu".to_owned(),
-        password: "#S3cret".to_owned().into(),
+        password: crate::Secret::from("#S3cret".to_owned()).into(),
     };
     assert_eq!(peer.remote.credentials, login);
 

@@ -54,6 +54,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     ),
     used("storage.s3.{usedualstack,accelerate,usefipsendpoint}"),
     used("storage.s3.{accesskey,secretkey,sessiontoken}").secret(),
+    used("storage.s3.{accesskeyfile,secretkeyfile}").file(),
     // `storage.s3.loglevel` (word): [no effect](#unsupported-settings); `debug`, `debugwithsigning`,
     // `debugwithhttpbody`, `debugwithrequestretries`, `debugwithrequesterrors`, `debugwitheventstreambody`. Default:
     // `off`.
@@ -125,6 +126,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     // false.
     used("notifications.endpoints[].{disabled,url,timeout,threshold,backoff,ordered}"),
     used("notifications.endpoints[].name").text(),
+    used("notifications.endpoints[].headerfiles.*").file(),
     used("notifications.endpoints[].headers.*[]")
         .secret()
         .header(),
@@ -166,22 +168,22 @@ pub(super) const KEYS: &[KeyRow] = &[
     // Roadstead's own.
     used("proxy.{anonymous,freshness,delay,maxsize,bandwidth,pinned[],repositories[],realms[]}"),
     used("proxy.token").secret(),
-    used("proxy.{cacert,certificate,key}").file(),
+    used("proxy.{passwordfile,cacert,certificate,key}").file(),
     used("mirrors.*.{remoteurl,ns[],exec.command,exec.lifetime,delay,ttl,cachewritetimeout}"),
     // `mirrors.*.{delay,repositories,ttl,cachewritetimeout,maxsize,pinned,bandwidth}` (as in `proxy`): what is cached.
     used("mirrors.*.{anonymous,freshness,maxsize,bandwidth,pinned[],repositories[],realms[]}"),
-    // `mirrors.*.{username,password,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in `proxy`):
+    // `mirrors.*.{username,password,passwordfile,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in `proxy`):
     // the login, if there is one.
     used("mirrors.*.username").text(),
     used("mirrors.*.{password,token}").secret(),
-    used("mirrors.*.{cacert,certificate,key}").file(),
+    used("mirrors.*.{passwordfile,cacert,certificate,key}").file(),
     used("replication.site").text(),
     used("replication.maxrecords"),
     used("replication.peers.*.{remoteurl,exec.command,exec.lifetime,realms[]}"),
     used("replication.peers.*.{bandwidth,interval,tokens,pull[].deletions}"),
     used("replication.peers.*.{username,account}").text(),
     used("replication.peers.*.{password,token}").secret(),
-    used("replication.peers.*.{cacert,certificate,key}").file(),
+    used("replication.peers.*.{passwordfile,cacert,certificate,key}").file(),
     used("replication.peers.*.pull[].{repositories[],tags[],prefix}").text(),
     // `reporting.bugsnag.{apikey,releasestage,endpoint}` (no effect): error reports of the CNCF registry 2.
     not_yet("reporting.bugsnag.{releasestage,endpoint}"),
@@ -213,7 +215,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     // `access.blocked[].reason` (text): shown to clients, in the log and in the web UI. Default: `no reason given`.
     used("access.blocked[].{digest,reason}").text(),
     used("access.groups.*[]").text(),
-    used("access.rules[].{repositories[],users[],groups[]}").text(),
+    used("access.rules[].{repositories[],users[],groups[],admins[]}").text(),
     used("access.rules[].{anonymous,actions[]}"),
     used("access.identities[].{audience,claims.*,repositories[]}").text(),
     used("access.identities[].{jwks,cacert,tokenfile}").file(),
@@ -255,9 +257,9 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("history.undo"),
     used("retention.{interval,undo,inuse}"),
     used("retention.ignorepulls[]").text(),
-    used("retention.rules[].{repositories[],tags[]}").text(),
+    used("retention.rules[].{repositories[],tags[],except[],exceptrepositories[]}").text(),
     used("retention.rules[].keep.{newest,pushedwithin,pulledwithin,always}"),
-    used("retention.rules[].removeuntagged"),
+    used("retention.rules[].{removeuntagged,inuse}"),
     used("quotas[].prefix").text(),
     used("quotas[].limit"),
     used("ui.enabled"),

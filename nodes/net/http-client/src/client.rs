@@ -117,6 +117,9 @@ pub enum RequestError {
     /// The client is only for `https` URLs.
     #[error("the URL is not https")]
     NotHttps,
+    /// The request was not sent, since a file with one of its secrets cannot be used.
+    #[error("{0}")]
+    Secret(String),
 }
 
 impl RequestError {

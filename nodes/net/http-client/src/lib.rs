@@ -11,6 +11,7 @@ mod host_limit;
 mod proxies;
 mod redirect;
 mod response_limit;
+mod secret_file;
 mod tcp;
 mod trust;
 mod url;
@@ -22,6 +23,7 @@ pub use host_limit::limit_connections_per_host;
 pub use hyper::body::Incoming;
 pub use proxies::{OutgoingProxy, Proxies, Variables};
 pub use redirect::redirect_target;
+pub use secret_file::read_secret;
 pub use trust::{
     InvalidIdentity, NoSystemCertificates, TlsTrust, add_system_certificates, trusting_roots,
     verify_chain,

@@ -146,3 +146,39 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_pattern_covers_only_narrower_ones() {
+    for (outer, inner, expected) in [
+        ("team/**", "team/**", true),
+        ("team/**", "team/*/cache", true),
+        ("team/**", "team/app", true),
+        ("*/**", "team/**", true),
+        ("team/*", "team/app-*", true),
+        ("team/*", "team/**", false),
+        ("team/*/*", "team/**", false),
+        ("team/**", "team**", false),
+        ("team/**", "team*/app", false),
+        ("team/**", "team", false),
+        ("team/**", "**", false),
+    ] {
+        assert_eq!(covers(outer, inner), expected, "{outer} {inner}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_covered_pattern_matches_no_other_name(
+        outer in "[ab/]{0,2}(\\*{1,2}[ab/]{1,2}){0,2}\\*{0,2}",
+        inner in "[ab/]{0,2}(\\*{1,2}[ab/]{1,2}){0,2}\\*{0,2}",
+        in_star in "[ab]{0,2}",
+        in_two_stars in "[ab/]{0,3}",
+    ) {
+        let name = inner.replace("**", &in_two_stars).replace('*', &in_star);
+        prop_assume!(!outer.is_empty());
+
+        let is_match = matches(GlobKind::Repository, &outer, &name);
+        prop_assert_eq!(covers(&outer, &name), is_match);
+        prop_assert!(is_match || !covers(&outer, &inner));
+    }
+}

@@ -18,11 +18,12 @@ mod retention;
 mod scheduler;
 mod socket;
 
-use roadstead_archive::{ImageReply, ImportBatch};
+use roadstead_commands::{
+    ImageReply, ImportBatch, MirrorCommand, MirrorReply, Request, RequestOutcome,
+};
 use roadstead_content::{Actor, Backend, OPERATOR};
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, Timestamp};
-use roadstead_mirror::{MirrorCommand, MirrorReply};
-use roadstead_replication::{Request, RequestOutcome};
+use roadstead_oci::NamePatterns;
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,7 @@ pub use retention::{
     ForgottenImage, ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage,
     RetentionCommand, RetentionFingerprint, RetentionReply, TagSelection,
 };
-pub use scheduler::{Job, JobProgress, NextRun, Schedule, Scheduler, StopReason, Turn};
+pub use scheduler::{Job, JobProgress, Needs, NextRun, Schedule, Scheduler, StopReason, Turn};
 pub use socket::AdminSocket;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +104,9 @@ impl AdminCommand {
 pub struct Envelope {
     pub command: AdminCommand,
     pub requester: Option<Requester>,
+    /// The repositories of a requester who administers only these. A server that does not know the field refuses the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub within: Option<NamePatterns>,
     /// Stops a restoration or a run of retention. Each transport passes the client's signal on to the server's token.
     #[serde(skip)]
     pub interrupted: CancellationToken,
@@ -113,6 +117,7 @@ impl Envelope {
         Self {
             command,
             requester,
+            within: None,
             interrupted: CancellationToken::new(),
         }
     }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use roadstead_content::short_digest;
+use roadstead_images::short_digest;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::{Age, counted, format_size};
@@ -38,6 +38,11 @@ pub enum RetentionCommand {
 }
 
 impl RetentionCommand {
+    /// Whether it works on all repositories, unless its envelope limits them.
+    pub fn names_no_repository(&self) -> bool {
+        matches!(self, Self::Run(_) | Self::RunWithDigestOnly(_) | Self::List)
+    }
+
     pub fn is_dry_run(&self) -> bool {
         matches!(
             self,
@@ -75,7 +80,7 @@ pub enum RestoreSelection {
 }
 
 /// The result of an image's restoration.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredImage {
     pub repository: Name,
     pub tag: Option<String>,

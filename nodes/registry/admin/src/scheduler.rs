@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::{Backend, CollectionTracker, RegistryError};
-use roadstead_metadata_client::{Lease, Unavailable};
+use roadstead_metadata_client::Unavailable;
 use roadstead_repository::CollectError;
-use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_storage_driver::StoreError;
+use roadstead_storage_state::StorageState;
 use roadstead_util::{Alarm, Problem, Problems, Severity, Worker};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -134,6 +135,16 @@ impl JobProgress {
     }
 }
 
+/// The state of the storage for which the scheduler lets a job wait. A run that is due meanwhile begins afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    Nothing,
+    /// Writes are switched on, and the storage has no outage. It may be full, since some jobs make room.
+    Writes,
+    /// The same for scheduled runs. A run for which [`Job::poll`] has found work begins anyway, and tells its client why it fails.
+    WritesUnlessRequested,
+}
+
 pub trait Job: Send {
     /// The job's name in logs, metrics and Status.
     const NAME: &str;
@@ -141,12 +152,10 @@ pub trait Job: Send {
     /// Whether the job reports its failures in Status itself. If not, the scheduler shows a failure there until a run succeeds.
     const HAS_OWN_STATUS: bool = false;
 
-    fn schedule(&self) -> Schedule;
+    const NEEDS: Needs;
 
-    /// While this is true, no scheduled run begins. A run that is due meanwhile begins afterwards.
-    fn is_paused(&self) -> bool {
-        false
-    }
+    /// Its interval may change with the policy, unless the schedule is stored.
+    fn schedule(&self) -> Schedule;
 
     /// Called at every node before each check. Returns whether there is work that cannot wait until the job is due.
     fn poll(&mut self) -> impl Future<Output = bool> + Send {
@@ -172,8 +181,7 @@ pub trait Job: Send {
 
 #[derive(Debug, Clone)]
 pub struct Scheduler {
-    pub store: Arc<dyn Driver>,
-    pub lease: Lease,
+    pub storage: StorageState,
     pub collection: CollectionTracker,
     pub drain: CancellationToken,
     pub problems: Problems,
@@ -182,8 +190,7 @@ pub struct Scheduler {
 impl Scheduler {
     pub fn of(backend: &Backend, drain: CancellationToken) -> Self {
         Self {
-            store: Arc::clone(&backend.store),
-            lease: backend.lease.clone(),
+            storage: backend.storage.clone(),
             collection: backend.collection.clone(),
             drain,
             problems: backend.health().problems.clone(),
@@ -192,7 +199,7 @@ impl Scheduler {
 
     /// Runs the job whenever it is due, until the server shuts down.
     pub async fn run<J: Job>(self, mut job: J) {
-        let schedule = job.schedule();
+        let mut schedule = job.schedule();
         let stored = self.stored_schedule(&schedule);
         let first_delay = match stored {
             // The stored schedule may say that the job is due sooner, so it is read early.
@@ -219,20 +226,26 @@ impl Scheduler {
                 return;
             };
 
+            if job.schedule().interval != schedule.interval {
+                schedule = job.schedule();
+                due = schedule.due_after(schedule.first_delay);
+            }
+
             // The lead ends with the lease, and the next leader reports whether the job fails. This node may never get
             // another turn, if the job runs only on request.
-            let epoch = self.lease.epoch();
+            let epoch = self.storage.lease.epoch();
             if epoch.is_some() && epoch != last_turn_epoch {
                 progress.failure.clear();
             }
 
-            let is_due = !job.is_paused() && due.is_some_and(|due| due <= Instant::now());
+            let is_due = due.is_some_and(|due| due <= Instant::now());
             if !is_due && !has_work {
                 continue;
             }
 
             last_turn_epoch = epoch;
-            let turn = Box::pin(self.take_turn(&mut job, is_due, stored.as_ref(), &progress));
+            let turn =
+                Box::pin(self.take_turn(&mut job, is_due, has_work, stored.as_ref(), &progress));
             match progress.worker.timed(turn).await {
                 Ok(None) => progress.report(),
                 Ok(Some(delay)) => {
@@ -274,7 +287,7 @@ impl Scheduler {
     fn stored_schedule(&self, schedule: &Schedule) -> Option<StoredSchedule> {
         let file = schedule.stored_as?;
         // A single registry counts its intervals from its own start.
-        if self.lease.is_single_registry() {
+        if self.storage.lease.is_single_registry() {
             return None;
         }
 
@@ -285,7 +298,7 @@ impl Scheduler {
         }
 
         Some(StoredSchedule {
-            store: Arc::clone(&self.store),
+            store: Arc::clone(&self.storage.store),
             file,
             interval,
             first_run: schedule.due_after(schedule.first_delay)?,
@@ -297,13 +310,14 @@ impl Scheduler {
         &self,
         job: &mut J,
         is_due: bool,
+        has_work: bool,
         stored: Option<&StoredSchedule>,
         progress: &JobProgress,
     ) -> NextRun {
         let schedule = job.schedule();
         let stop = self.drain.child_token();
 
-        let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
+        let epoch = self.storage.lease.epoch().ok_or(StopReason::NotLeading)?;
         let asking = stop.run_until_cancelled(self.collection.may_lead(epoch));
         let answer = asking.await.ok_or(StopReason::Stopping)?;
         // Every node asks, not only the leader. So an unreachable metadata service is not a failed run: the job stays due.
@@ -313,8 +327,14 @@ impl Scheduler {
             return Ok(is_due.then_some(schedule.standby_delay));
         }
 
+        let may_run = J::NEEDS == Needs::Nothing || self.storage.writes().are_tried();
+        let is_requested = has_work && J::NEEDS == Needs::WritesUnlessRequested;
+        if !may_run && !is_requested {
+            return Ok(None);
+        }
+
         let turn = Turn {
-            is_due,
+            is_due: is_due && may_run,
             epoch,
             stop: &stop,
             progress,
@@ -331,7 +351,7 @@ impl Scheduler {
     async fn watch_lead(&self, stop: &CancellationToken) -> Infallible {
         loop {
             sleep(LEAD_CHECK_INTERVAL).await;
-            if !self.collection.is_leader(&self.lease).await {
+            if !self.collection.is_leader(&self.storage.lease).await {
                 stop.cancel();
             }
         }

@@ -8,7 +8,7 @@ use roadstead_metadata_client::{AnnounceRequest, RemoteMetadata, Timestamp};
 use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_state::{
@@ -92,6 +92,14 @@ impl Announcer {
     /// Returns whether it has announced that it lacks a lease.
     async fn announce(&self) -> bool {
         let api = self.api();
+        if api.backend().lease.is_held() {
+            self.observed().unleased_since = None;
+        } else {
+            self.observed()
+                .unleased_since
+                .get_or_insert_with(Instant::now);
+        }
+
         let announcement = Announcement::of(api);
         let request = AnnounceRequest {
             address: self.address.clone(),
@@ -260,7 +268,7 @@ impl Announcer {
     /// In a directory, the node writes with each renewal of the claim: so it writes nothing unless a node has joined.
     async fn beat(&self) -> Option<u64> {
         let backend = self.api().backend();
-        if backend.is_on_bucket() {
+        if backend.store.kind().is_bucket() {
             let Timestamp(now_ms) = Timestamp::from(backend.metadata.clock()());
             return Some(now_ms / WRITE_EVERY_MS);
         }

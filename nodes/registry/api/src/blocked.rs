@@ -11,7 +11,8 @@
 //! told that the repository lacks a withheld blob, and uploads it.
 
 use http::header;
-use roadstead_content::{Missing, RegistryError, StoredManifest};
+use roadstead_content::{RegistryError, StoredManifest};
+use roadstead_images::Missing;
 use roadstead_oci::{Digest, Name, Reference};
 
 use crate::request::ApiRequest;

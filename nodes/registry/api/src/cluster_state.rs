@@ -30,6 +30,9 @@ pub(crate) const CUT_OFF: NodeFiles = NodeFiles {
 /// Three times the interval at which a node writes its announcement.
 const STORED_FOR: Duration = Duration::from_secs(30);
 
+/// Longer than an election and a join.
+const JOINED_WITHIN: Duration = Duration::from_secs(20);
+
 /// The state of a node. That of a gateway has only the time, and itself in `gateways`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -44,6 +47,8 @@ pub struct Announcement {
     /// Its entry of `cluster.machines`.
     pub machine: Option<String>,
     pub(crate) lacks_lease: bool,
+    /// For longer than a join takes.
+    pub(crate) keeps_lacking_lease: bool,
     /// No member answers it.
     pub(crate) is_cut_off: bool,
     /// The id of the cluster in its storage, while it has no lease.
@@ -90,6 +95,9 @@ impl Announcement {
             version: roadstead_telemetry::program_version().to_owned(),
             machine: backend.config.machine().map(str::to_owned),
             lacks_lease: !backend.lease.is_held(),
+            keeps_lacking_lease: observed
+                .unleased_since
+                .is_some_and(|since| since.elapsed() > JOINED_WITHIN),
             runs_jobs: !backend.is_read_only(),
             report: NodeReport::of(api, &problems),
             details: NodeDetails::of(api, &problems),
@@ -366,9 +374,9 @@ impl ClusterState {
         for (id, lease) in leases {
             let mut announced = latest.remove(&lease.address).unwrap_or_default();
 
-            // A confirmed lease overrides the announcement, unless the node is cut off: if only the answers get lost, the
-            // leader renews a lease that the node cannot use.
-            if is_confirmed && !announced.is_cut_off {
+            // A confirmed lease overrides the announcement, unless the node is cut off or keeps failing to join: if only the
+            // leader's answers get lost, it grants leases that the node cannot use.
+            if is_confirmed && !announced.is_cut_off && !announced.keeps_lacking_lease {
                 announced.lacks_lease = false;
             }
 

@@ -147,7 +147,7 @@ async fn read_only(State(debug): State<Debug>) -> Response<Body> {
 
 async fn read_only_on(State(debug): State<Debug>) -> Response<Body> {
     tracing::warn!("registry is now read-only (/debug/readonly/on)");
-    debug.registry.content.backend.set_read_only(true);
+    debug.registry.content.backend.storage.set_read_only(true);
     read_only(State(debug)).await
 }
 
@@ -160,6 +160,6 @@ async fn read_only_off(State(debug): State<Debug>) -> Response<Body> {
         );
     }
     tracing::warn!("registry accepts pushes and deletions again (/debug/readonly/off)");
-    debug.registry.content.backend.set_read_only(false);
+    debug.registry.content.backend.storage.set_read_only(false);
     read_only(State(debug)).await
 }

@@ -14,6 +14,7 @@ use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
+use roadstead_storage_state::Writes;
 use roadstead_util::{LogContext, pin_in_place};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -189,20 +190,18 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
     if endpoint.admits_itself() {
         return None;
     }
-    if !request.is_read() && api.backend().is_read_only() {
-        return Some(error::read_only());
+    if request.is_read() {
+        // Even reading the status of an upload needs a lease, since only the metadata service knows its offset.
+        let is_upload = matches!(endpoint, ApiEndpoint::Repository(_, Resource::Upload(_)));
+        return (is_upload && !api.backend().lease.is_held()).then(error::no_lease);
     }
-    if !request.is_read() && api.backend().store.health().is_start_postponed() {
-        return Some(error::start_postponed());
+    match api.backend().storage.writes() {
+        Writes::SwitchedOff => Some(error::read_only()),
+        Writes::Unclaimed => Some(error::start_postponed()),
+        Writes::NoLease => Some(error::no_lease()),
+        // The store answers for itself.
+        Writes::Outage | Writes::OnlyRemovals | Writes::All => None,
     }
-
-    // Even reading the status of an upload needs a lease, since only the metadata service knows its offset.
-    let needs_lease =
-        !request.is_read() || matches!(endpoint, ApiEndpoint::Repository(_, Resource::Upload(_)));
-    if needs_lease && !api.backend().lease.is_held() {
-        return Some(error::no_lease());
-    }
-    None
 }
 
 /// Runs a write to its end even if the client leaves, so that the handler releases what it holds.

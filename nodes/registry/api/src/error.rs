@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
-use roadstead_content::{Missing, RegistryError};
+use roadstead_content::RegistryError;
 use roadstead_http_server::body::BodyError;
 use roadstead_http_server::responses::CLIENT_CLOSED;
+use roadstead_images::Missing;
 use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry};
 use roadstead_sharing::SharedError;
@@ -35,6 +36,8 @@ pub struct ErrorResponse {
     missing: Option<Missing>,
     /// Only for the log: the content counts as missing because the client has no login.
     needs_login: bool,
+    /// Only for the log: the policy has refused the request, although the status does not say so.
+    is_denial: bool,
 }
 
 impl ErrorResponse {
@@ -45,6 +48,7 @@ impl ErrorResponse {
             headers: Vec::new(),
             missing: None,
             needs_login: false,
+            is_denial: false,
         }
     }
 
@@ -119,6 +123,7 @@ impl ErrorResponse {
             },
             cause: self.missing.map(Missing::cause),
             explanation: no_login.or_else(|| self.missing.map(Missing::explanation)),
+            is_denial: self.is_denial,
         }
     }
 }
@@ -132,6 +137,7 @@ pub struct LoggedError {
     pub(crate) cause: Option<&'static str>,
     /// Why the content is missing, with the remedy.
     pub(crate) explanation: Option<&'static str>,
+    pub(crate) is_denial: bool,
 }
 
 pub(crate) fn unsupported(why: &str) -> Response<Body> {
@@ -214,7 +220,10 @@ impl From<RegistryError> for ErrorResponse {
             | RegistryError::TagTaken { tag, current, .. }
             | RegistryError::TagRestorable { tag, current, .. } => {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
-                Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
+                Self {
+                    is_denial: true,
+                    ..Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
+                }
             }
             RegistryError::Blocked(blocked) => {
                 let about = json!({ "digest": blocked.digest.to_string() });

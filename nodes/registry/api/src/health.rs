@@ -64,7 +64,7 @@ impl Health {
         let health = store.health();
         Self {
             failures: Arc::default(),
-            bucket_check: health.has_breaker().then(|| check_name(store).into()),
+            bucket_check: store.kind().is_bucket().then(|| check_name(store).into()),
             store: health,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Response, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use roadstead_content::RepositoryFilter;
+use roadstead_images::RepositoryFilter;
 use roadstead_oci::{ErrorCode, Name, Tag};
 use serde::Serialize;
 use serde_json::json;

@@ -6,10 +6,11 @@ use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
 use roadstead_config::DriverKind;
 use roadstead_content::{
-    Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, RepeatedChange,
+    Cause, ManifestBody, ManifestPush, PushRules, PushedManifest, RegistryError, RepeatedChange,
     StoredManifest, refuse_abandoned,
 };
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_images::Missing;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
@@ -142,6 +143,7 @@ async fn send(
 ) -> HandlerResult {
     blocked::check_manifest(api, request, name, requested, &stored)?;
 
+    roadstead_telemetry::request::sending_manifest(stored.digest.as_str());
     if !request.is_from_peer() {
         let pulls = &api.registry.content.pulls;
         pulls.record(request.granted.as_ref(), name, requested, &stored.digest);
@@ -307,13 +309,17 @@ async fn store_manifest(
     let origin = &request.origin(Cause::Push);
     let manifests = &api.registry.content.manifests;
     let retry = read_through::of(api, request).map(|peers| (peers, push.clone()));
-    let mut pushed = manifests.push_from(push, origin, None).await;
+    let mut pushed = manifests
+        .push_from(push, origin, PushRules::default())
+        .await;
 
     // The client may have pushed the missing references to another site. Copy them from there, and push once more.
     if let (Err(RegistryError::ReferencesUnknown(missing)), Some((peers, push))) = (&pushed, retry)
     {
         match Box::pin(peers.complete(name, &push.bytes, missing)).await {
-            Ok(true) => pushed = Box::pin(manifests.push_from(push, origin, None)).await,
+            Ok(true) => {
+                pushed = Box::pin(manifests.push_from(push, origin, PushRules::default())).await;
+            }
             Ok(false) => {}
             Err(error) => pushed = Err(error),
         }

@@ -6,7 +6,7 @@
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode};
 use roadstead_auth::Restriction;
-use roadstead_content::Missing;
+use roadstead_images::Missing;
 use roadstead_mirror::{RepositoryRoute, RequestedContent};
 use roadstead_oci::{ErrorCode, Name, Reference};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_config::{Config, MirrorSettings};
-use roadstead_content::PushRefusal;
+use roadstead_config::{Config, MirrorSettings, QuotaRules};
 use roadstead_retention::retention_fingerprint;
+use roadstead_storage_state::PushRefusal;
 use roadstead_util::{Problem, Severity, fingerprint};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,8 @@ pub(crate) struct NodeDetails {
     pub(crate) lacks_certificate: bool,
     /// The kinds of the problems in its report.
     pub(crate) problem_kinds: BTreeSet<String>,
+    /// The sentences of its report, by their kind.
+    pub(crate) problems: BTreeMap<String, BTreeSet<String>>,
     pub(crate) push_refusal: Option<RefusalScope>,
     /// The prefixes of the mirrors whose upstream refuses their login.
     pub(crate) refused_logins: BTreeSet<String>,
@@ -92,10 +94,15 @@ impl ServerSetup {
             .file
             .as_ref()
             .and_then(|file| std::path::absolute(file).ok());
-        let quotas = config.quotas.iter().map(|quota| QuotaLimit {
+        let listed = config.quotas.listed.iter().map(|quota| QuotaLimit {
             prefix: quota.label(),
             limit: quota.limit,
         });
+        let default = config.quotas.default.map(|limit| QuotaLimit {
+            prefix: QuotaRules::DEFAULT_LABEL.to_owned(),
+            limit,
+        });
+        let quotas = listed.chain(default);
 
         Self {
             configuration: file.map(|file| file.display().to_string()),
@@ -130,8 +137,14 @@ impl NodeReport {
 }
 
 impl NodeDetails {
+    pub(crate) fn sentences_of(&self, kind: &str) -> impl Iterator<Item = &String> {
+        self.problems.get(kind).into_iter().flatten()
+    }
+
     pub(crate) fn of(api: &Api, problems: &[Problem]) -> Self {
         let backend = api.backend();
+        let policy = api.registry.policy();
+        let refusal = backend.push_refusal();
         let has = |kind: &str| problems.iter().any(|problem| problem.kind == kind);
         let quotas = api.registry.content.quotas.last_counted().into_iter();
         let quotas =
@@ -146,7 +159,8 @@ impl NodeDetails {
                 .iter()
                 .map(|problem| problem.kind.to_owned())
                 .collect(),
-            push_refusal: backend.push_refusal().as_ref().map(RefusalScope::of),
+            problems: by_kind(problems, refusal.as_ref()),
+            push_refusal: refusal.as_ref().map(RefusalScope::of),
             refused_logins: api
                 .registry
                 .mirrors
@@ -155,12 +169,24 @@ impl NodeDetails {
                 .collect(),
             quotas: quotas.collect(),
             settings: shared_settings(api),
-            retention: Some(fingerprint(
-                &retention_fingerprint(&backend.config).to_string(),
-            )),
-            setup: Some(ServerSetup::of(&backend.config)),
+            retention: Some(fingerprint(&retention_fingerprint(&policy).to_string())),
+            setup: Some(ServerSetup::of(&policy)),
         }
     }
+}
+
+fn by_kind(
+    problems: &[Problem],
+    refusal: Option<&PushRefusal>,
+) -> BTreeMap<String, BTreeSet<String>> {
+    let refusal = refusal.map(|refusal| Problem::outage(PushRefusal::KIND, refusal.sentence()));
+
+    let mut sentences = BTreeMap::<String, BTreeSet<String>>::new();
+    for problem in problems.iter().chain(&refusal) {
+        let of_kind = sentences.entry(problem.kind.to_owned()).or_default();
+        of_kind.insert(problem.sentence.clone());
+    }
+    sentences
 }
 
 pub(crate) fn mirror_prefix(settings: &MirrorSettings) -> String {
@@ -169,7 +195,7 @@ pub(crate) fn mirror_prefix(settings: &MirrorSettings) -> String {
 
 /// The settings that decide a client's answer, but which the cluster does not enforce when a node joins.
 fn shared_settings(api: &Api) -> BTreeMap<String, String> {
-    let config = api.registry.config();
+    let config = api.registry.policy();
     let mirrors = config.mirrors.iter().chain(&config.proxy);
     let mirrors: BTreeSet<_> = mirrors.map(mirror_prefix).collect();
 
@@ -179,7 +205,7 @@ fn shared_settings(api: &Api) -> BTreeMap<String, String> {
             api.backend().rules().blocked.fingerprint(),
         ),
         ("immutable tags", fingerprint(&config.immutable)),
-        ("quotas", fingerprint(&config.quotas)),
+        ("quotas", quotas_fingerprint(&config.quotas)),
         ("mirrors", fingerprint(&mirrors)),
         ("`history.undo`", fingerprint(&config.history.undo)),
         ("`http.prefix`", fingerprint(&config.http.prefix)),
@@ -201,6 +227,14 @@ fn shared_settings(api: &Api) -> BTreeMap<String, String> {
         .into_iter()
         .map(|(subject, value)| (subject.to_owned(), value))
         .collect()
+}
+
+/// Without a default, it is that of the list alone, which is all that a node of 1.2.0 has.
+fn quotas_fingerprint(quotas: &QuotaRules) -> String {
+    match quotas.default {
+        None => fingerprint(&quotas.listed),
+        Some(_) => fingerprint(quotas),
+    }
 }
 
 /// Reads the sources of logins, so that their problems and the users' fingerprint are current.
@@ -235,6 +269,14 @@ pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
         problems.push(Problem::warning("access tokens", sentence));
     }
 
+    if let Some(refusal) = backend.storage.refusals.record_refusal() {
+        let sentence = format!(
+            "The storage refuses some of the registry's own records: {}",
+            refusal.detail
+        );
+        problems.push(Problem::warning("storage records", sentence));
+    }
+
     let has_outage = api.options.health.is_degraded()
         || !backend.lease.is_held()
         || backend.push_refusal().is_some()
@@ -252,7 +294,8 @@ pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
 }
 
 fn doubtful_settings(api: &Api) -> impl Iterator<Item = Problem> {
-    let suspects = api.registry.config().suspects.all().iter();
+    let policy = api.registry.policy();
+    let suspects = policy.suspects.all().iter();
     let sections: BTreeSet<_> = suspects
         .map(|suspect| suspect.section().to_owned())
         .collect();

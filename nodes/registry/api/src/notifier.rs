@@ -1,7 +1,7 @@
 //! The actor of a request, and the events of pulls and blobs. The writer of tags sends those of manifests and tags.
 
 use http::header::USER_AGENT;
-use roadstead_content::{Cause, LinkChange, Origin, StoredManifest, TagUpdate};
+use roadstead_content::{Cause, Origin, StoredManifest};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_webhooks::{Actor, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 
@@ -83,7 +83,6 @@ impl Api {
         }
     }
 
-    /// The event and the audit line are the same as for a manifest.
     pub(crate) async fn notify_blob_deleted(
         &self,
         request: &ApiRequest,
@@ -91,11 +90,8 @@ impl Api {
         digest: &Digest,
     ) {
         let origin = request.origin(Cause::Deletion);
-        let update = TagUpdate::new(name, &origin);
-        let change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
-        update.audit(&change);
-        let notifier = self.notifier_for(EventKind::Delete, "");
-        update.send_webhooks(notifier, &[change]).await;
+        let tags = &self.registry.content.tags;
+        tags.report_deleted_blob(name, digest, &origin).await;
     }
 
     fn notifier_for(&self, action: EventKind, media_type: &str) -> Option<&Notifier> {

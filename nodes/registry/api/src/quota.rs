@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_content::{Content, RegistryError, RepositoryImages, SpaceUsage};
+use roadstead_content::{Content, RegistryError};
+use roadstead_images::{RepositoryImages, SpaceUsage};
 use roadstead_oci::{ErrorCode, Name, Tag};
 use roadstead_repository::{Hold, read_tags, tag_names};
 use roadstead_tag_rules::subject_of;
@@ -69,17 +70,34 @@ pub(crate) async fn explained<T>(
     };
     api.registry.metrics.quota_refused(&refusal.prefix);
 
+    // The sizes of a quota tell of all its repositories, and which layers they have.
+    let viewer = Viewer::of(api, request);
+    let mut repositories = refusal.report.repositories.keys();
+    let shows_sizes = repositories.all(|name| viewer.may_read(Some(name)));
+
+    let (exceeded, detail) = if shows_sizes {
+        let detail = json!({
+            "prefix": refusal.prefix,
+            "used": refusal.used,
+            "limit": refusal.limit,
+            "needed": refusal.needed,
+        });
+        (refusal.to_string(), detail)
+    } else {
+        let exceeded = format!("quota of {} exceeded", refusal.prefix);
+        (exceeded, json!({"prefix": refusal.prefix}))
+    };
+
     let mut sentences = vec![format!(
-        "{refusal}. Delete images by digest, or ask for a higher quota"
+        "{exceeded}. Delete images by digest, or ask for a higher quota"
     )];
-    if refusal.unfinished > refusal.used / 100 {
+    if shows_sizes && refusal.unfinished > refusal.used / 100 {
         let size = format_size(refusal.unfinished);
         sentences.push(format!(
             "{size} belongs to pushes without a manifest, and is free after a garbage collection"
         ));
     }
 
-    let viewer = Viewer::of(api, request);
     let visible = refusal
         .report
         .largest_first()
@@ -102,12 +120,6 @@ pub(crate) async fn explained<T>(
 
     sentences.extend(Box::pin(advice(api, largest)).await);
 
-    let detail = json!({
-        "prefix": refusal.prefix,
-        "used": refusal.used,
-        "limit": refusal.limit,
-        "needed": refusal.needed,
-    });
     Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&sentences.join(". ")))
 }
 

@@ -1,6 +1,7 @@
 //! Content that has not arrived from another site yet. The access rules have decided before, on the repository's name here.
 
-use roadstead_content::{FoundBlob, Missing, RegistryError, StoredManifest};
+use roadstead_content::{FoundBlob, RegistryError, StoredManifest};
+use roadstead_images::Missing;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_replication::{Purpose, ReadThrough};
 

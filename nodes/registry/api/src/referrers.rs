@@ -4,7 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use http::HeaderName;
-use roadstead_content::{Page, ReferrersQuery};
+use roadstead_content::ReferrersQuery;
+use roadstead_images::Page;
 use roadstead_last_known::Stale;
 use roadstead_oci::{Descriptor, MediaType, Name};
 use serde::Serialize;

@@ -84,8 +84,14 @@ impl Registry {
         jobs.with_replication(self.replication.clone(), &self.records)
     }
 
+    /// The configuration of the start.
     pub fn config(&self) -> &Config {
         &self.content.backend.config
+    }
+
+    /// The same with the quotas, immutable tags, retention and access rules that are in force.
+    pub fn policy(&self) -> Arc<Config> {
+        self.content.backend.policy.get()
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct RequestLog {
     pub(crate) context: LogContext,
     id: [u8; Hyphenated::LENGTH],
     handler: Option<Handler>,
+    is_probe: bool,
     began: Instant,
     _in_flight: Option<GaugeGuard>,
     answer: LoggedResponse,
@@ -77,6 +78,7 @@ impl RequestLog {
             id,
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
+            is_probe: matches!(path, PathMatch::Endpoint(endpoint) if endpoint.is_probe()),
             began: Instant::now(),
             // Without a response, the client closed the connection before.
             answer: LoggedResponse {
@@ -117,10 +119,29 @@ impl RequestLog {
         matches!(self.answer.status, 200 | 401) && self.request.is_gateway_check()
     }
 
+    /// Balancers and Kubernetes ask every few seconds. The level `debug` shows them, for an operator who sets one up.
+    fn is_hidden_probe(&self) -> bool {
+        self.is_probe && self.answer.status == 200 && !tracing::enabled!(tracing::Level::DEBUG)
+    }
+
+    /// Whether the client's rights or the policy have refused the request. The first step of a login is no refusal.
+    fn is_denied(&self, answer: &LoggedResponse) -> bool {
+        match answer.status {
+            401 => !self.is_normal(answer.status),
+            403 => true,
+            _ => answer.error.as_ref().is_some_and(|error| error.is_denial),
+        }
+    }
+
     fn log(&self, answer: &LoggedResponse) {
         if self.is_passed_check() {
             return;
         }
+        if self.is_denied(answer) {
+            let reason = answer.error.as_ref().map(|error| error.message.as_str());
+            request::denied(answer.status, reason);
+        }
+
         let content_type = answer.content_type.as_ref();
         let response = request::ResponseFields {
             status: answer.status,
@@ -200,8 +221,10 @@ impl Drop for RequestLog {
             };
             metrics.http_finished(handler, self.request.method.as_str(), &finished);
         }
-        self.context.in_scope(|| self.log(answer));
-        self.log_access(answer);
+        if !self.is_hidden_probe() {
+            self.context.in_scope(|| self.log(answer));
+            self.log_access(answer);
+        }
     }
 }
 

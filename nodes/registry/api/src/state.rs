@@ -15,6 +15,7 @@ use roadstead_jobs::Dispatcher;
 use roadstead_oci::Name;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Refreshed;
+use tokio::time::Instant;
 
 use crate::failed_requests::FailedRequests;
 use crate::gateways::Gateways;
@@ -66,6 +67,8 @@ pub(crate) struct Observed {
     pub(crate) address: String,
     /// No member answers.
     pub(crate) is_cut_off: bool,
+    /// Since when the node has been without a lease.
+    pub(crate) unleased_since: Option<Instant>,
     /// The id of the cluster in the storage, while this node has no lease.
     pub(crate) cluster: String,
     /// The directory hangs, or is gone.

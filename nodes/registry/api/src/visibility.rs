@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use roadstead_auth::{Granted, ListedRepositories, Restriction};
-use roadstead_content::RepositoryFilter;
+use roadstead_images::RepositoryFilter;
 use roadstead_mirror::{MirroredRepository, Mirrors, RepositoryRoute};
 use roadstead_oci::Name;
 

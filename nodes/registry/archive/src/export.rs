@@ -1,5 +1,7 @@
 //! From the storage to a layout. It only reads, as a pull does, so a registry may serve the storage meanwhile.
 
+mod read_ahead;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::time::SystemTime;
@@ -8,21 +10,26 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use roadstead_content::{Content, History, RegistryError, RepositoryFilter, RepositoryNames};
-use roadstead_oci::{Descriptor, Digest, Hasher, Manifest, Name, References, Shape, Tag};
+use roadstead_commands::ImageStatus;
+use roadstead_content::{Content, RegistryError};
+use roadstead_images::{RepositoryFilter, RepositoryNames};
+use roadstead_journal::History;
+use roadstead_oci::{Descriptor, Digest, Manifest, Name, References, Shape, Tag};
 use roadstead_repository::{read_revisions, read_tags};
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{BlobCopier, StoreError};
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
-use crate::error::{ArchiveError, found, refusal, refuse};
-use crate::image::{Image, ManifestSource, PartKind, Repository, Root, parts_of};
+use crate::error::{ArchiveError, refusal, refuse};
+use crate::image::{Image, ManifestSource, PartKind, READ_TOGETHER, Repository, Root, parts_of};
 use crate::import::names::EntryName;
 use crate::layout::docker::SavedImage;
 use crate::layout::index::NewIndex;
 use crate::layout::writer::LayoutWriter;
-use crate::layout::{Layout, LayoutSource, needs_all_platforms, sound_manifest};
+use crate::layout::{Layout, LayoutSource, needs_all_platforms};
 use crate::partial_platforms::partial_manifests;
-use crate::report::{ImageStatus, Observer, Tracker};
+use crate::report::{Observer, Tracker};
 use crate::selection::Selection;
+use read_ahead::{OpenBlob, ReadAhead, RecentManifests, open_blob};
 
 /// Manifests that are read at a time, in the search for referrers.
 const AT_ONCE: usize = 16;
@@ -56,6 +63,7 @@ pub async fn export(
         push_time,
         absent: Mutex::default(),
         partial: Mutex::default(),
+        recent: RecentManifests::default(),
     };
     let (mut planned, mut sizes) = (Vec::new(), HashMap::new());
     let (mut names, earlier) = (
@@ -69,9 +77,14 @@ pub async fn export(
             let roots = Box::pin(repository.images(&source, &mut own)).await?;
             let omitted = Box::pin(earlier.blobs(&repository.name)).await?;
             own.retain(|digest, _| !omitted.contains(digest));
-            Ok::<_, ArchiveError>(((repository, roots, omitted), own))
+            let plan = RepositoryPlan {
+                repository,
+                roots,
+                omitted,
+            };
+            Ok::<_, ArchiveError>((plan, own))
         });
-        for (plan, own) in try_join_all(plans).await? {
+        for (plan, own) in run_side_by_side(ITEMS_AT_ONCE, plans).await? {
             planned.push(plan);
             sizes.extend(own);
         }
@@ -83,7 +96,10 @@ pub async fn export(
         "the registry"
     };
     options.selection.refuse_unmatched(place)?;
-    let images = planned.iter().map(|(_, roots, _)| roots.len()).sum();
+    let mut images = Vec::new();
+    for plan in &planned {
+        images.extend(plan.roots.iter().map(|root| (plan, root)));
+    }
     let mut export = Export {
         source: &source,
         writer: LayoutWriter::create(path, options.overwrite)?,
@@ -92,20 +108,26 @@ pub async fn export(
             content.backend.config.http.host.as_deref(),
         ),
         for_docker: Vec::new(),
-        omitted: HashSet::new(),
-        tracker: Tracker::new(observer, images, sizes),
+        copier: BlobCopier::default(),
+        ahead: ReadAhead::default(),
+        tracker: Tracker::new(observer, images.len(), sizes),
     };
-    for (repository, roots, omitted) in planned {
-        export.omitted = omitted;
-        for root in &roots {
-            Box::pin(export.image(&repository, root)).await?;
-        }
+    for together in images.chunks(READ_TOGETHER) {
+        Box::pin(export.images(together)).await?;
     }
     let index = export.index.encode(&source.absent.lock())?;
     export.writer.finish(
         &index,
         serde_json::json!(export.for_docker).to_string().as_bytes(),
     )
+}
+
+/// The images that are exported from one repository.
+struct RepositoryPlan {
+    repository: Repository,
+    roots: Vec<Root>,
+    /// The blobs that an earlier export has.
+    omitted: HashSet<Digest>,
 }
 
 /// The images of earlier exports.
@@ -184,6 +206,7 @@ struct StoreSource<'a> {
     absent: Mutex<BTreeSet<Digest>>,
     /// Manifests that count as absent, since a mirror has only parts of their platforms.
     partial: Mutex<HashMap<Name, HashSet<Digest>>>,
+    recent: RecentManifests,
 }
 
 impl StoreSource<'_> {
@@ -321,7 +344,7 @@ impl ManifestSource for StoreSource<'_> {
         if self.is_partial(name, digest) {
             return Ok(None);
         }
-        sound_manifest(self.content, name, digest).await
+        self.recent.read(self.content, name, digest).await
     }
 
     fn missing(&self, name: &Name, digest: &Digest, is_platform: bool) -> Option<String> {
@@ -345,28 +368,51 @@ struct Export<'a, 'o> {
     writer: LayoutWriter,
     index: NewIndex,
     for_docker: Vec<SavedImage>,
-    /// Of the present repository.
-    omitted: HashSet<Digest>,
+    copier: BlobCopier,
+    ahead: ReadAhead,
     tracker: Tracker<'o>,
 }
 
 impl Export<'_, '_> {
-    async fn image(&mut self, repository: &Repository, root: &Root) -> Result<(), ArchiveError> {
-        match refusal(Box::pin(repository.read(self.source, root)).await)? {
-            Ok(image) => {
-                let written = refusal(Box::pin(self.write(&image)).await)?;
-                let status = written.map_or_else(ImageStatus::Failed, |()| ImageStatus::Exported);
-                self.tracker.end(&image, status);
+    /// Reads side by side, and writes in order: a tar file takes one member at a time.
+    async fn images(&mut self, roots: &[(&RepositoryPlan, &Root)]) -> Result<(), ArchiveError> {
+        let source = self.source;
+        let reads = roots
+            .iter()
+            .map(async |(plan, root)| refusal(plan.repository.read(source, root).await));
+        let images = run_side_by_side(ITEMS_AT_ONCE, reads).await?;
+
+        self.ahead = ReadAhead::default();
+        for ((plan, _), image) in roots.iter().zip(&images) {
+            for blob in image.iter().flat_map(Image::blobs) {
+                if !plan.omitted.contains(&blob.digest) && !self.writer.has(&blob.digest) {
+                    self.ahead.expect(&plan.repository.name, blob);
+                }
             }
-            Err(why) => self.tracker.fail(&repository.name, root, why),
+        }
+
+        for ((plan, root), image) in roots.iter().zip(images) {
+            match image {
+                Ok(image) => {
+                    let written = refusal(Box::pin(self.write(&image, &plan.omitted)).await)?;
+                    let status =
+                        written.map_or_else(ImageStatus::Failed, |()| ImageStatus::Exported);
+                    self.tracker.end(&image, status);
+                }
+                Err(why) => self.tracker.fail(&plan.repository.name, root, why),
+            }
         }
         Ok(())
     }
 
-    async fn write(&mut self, image: &Image) -> Result<(), ArchiveError> {
+    async fn write(
+        &mut self,
+        image: &Image,
+        omitted: &HashSet<Digest>,
+    ) -> Result<(), ArchiveError> {
         let name = &image.repository;
         for part in &image.parts {
-            let is_omitted = part.kind != PartKind::Manifest && self.omitted.contains(&part.digest);
+            let is_omitted = part.kind != PartKind::Manifest && omitted.contains(&part.digest);
             if is_omitted || self.writer.has(&part.digest) {
                 continue;
             }
@@ -447,28 +493,30 @@ impl Export<'_, '_> {
 
     /// Returns whether the registry has the blob, with the right bytes.
     async fn blob(&mut self, name: &Name, digest: &Digest) -> Result<bool, ArchiveError> {
-        let blobs = &self.source.content.blobs;
-        let opening = async { blobs.open(name, blobs.find(name, digest).await?).await };
-        let Some(opened) = found(Box::pin(opening).await)? else {
+        let content = self.source.content;
+        let opened = match self.ahead.take(content, digest).await? {
+            Some(read) => Some(read),
+            None => open_blob(content, name, digest).await?,
+        };
+        let Some(OpenBlob { size, pieces }) = opened else {
             return Ok(false);
         };
-        let mut file = self.writer.begin_blob(digest, opened.size)?;
-        let mut hasher = Hasher::new(digest.algorithm());
-        let mut pieces = opened.object.read(0..opened.size);
-        loop {
-            let piece = match pieces.try_next().await {
-                Ok(Some(piece)) => piece,
-                Ok(None) => break,
-                Err(StoreError::NotFound(_)) => return Ok(false),
-                Err(error) => return Err(error.into()),
-            };
-            hasher.update(&piece);
-            file.write(&piece)?;
+
+        let mut file = self.writer.begin_blob(digest, size)?;
+        let write = async |piece: Bytes| {
             self.tracker.advance(digest, piece.len() as u64, true);
+            file.write(&piece)
+        };
+        match self
+            .copier
+            .copy(digest, size, pieces.err_into(), write)
+            .await
+        {
+            Ok(hashed) if hashed == *digest => file.commit_blob(digest).map(|()| true),
+            Ok(_) | Err(ArchiveError::Registry(RegistryError::Store(StoreError::NotFound(_)))) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
         }
-        if hasher.finish() != *digest {
-            return Ok(false);
-        }
-        file.commit_blob(digest).map(|()| true)
     }
 }

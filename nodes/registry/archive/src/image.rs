@@ -6,14 +6,18 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use roadstead_oci::{Child, Descriptor, Digest, Manifest, MediaType, Name, Tag, TagError};
+use roadstead_storage_driver::StagedUpload;
 use roadstead_tag_rules::subject_of;
-use roadstead_util::walk_children_first;
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side, walk_children_first};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{ArchiveError, refusal, refuse};
 
 /// Blobs and manifests of one image, which bounds the memory.
 const MAX_PARTS: usize = 100_000;
+
+/// Images whose parts a command has in memory together.
+pub(crate) const READ_TOGETHER: usize = 128;
 
 /// A manifest that is named by a tag or by an entry of a layout.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -72,8 +76,26 @@ pub(crate) struct Part {
     pub(crate) kind: PartKind,
     pub(crate) digest: Digest,
     pub(crate) size: u64,
-    /// Its place in the file of an import's batch, unless the registry has it.
-    pub(crate) staged: Option<Range<u64>>,
+    /// Where an import has left its bytes, unless the registry has them.
+    pub(crate) staged: Option<StagedPart>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum StagedPart {
+    /// A place in the file of the batch.
+    InBatch(Range<u64>),
+    /// A file of its own, which becomes the blob.
+    File { staging_key: String, length: u64 },
+}
+
+impl From<StagedUpload> for StagedPart {
+    fn from(staged: StagedUpload) -> Self {
+        Self::File {
+            staging_key: staged.staging_key,
+            length: staged.length,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +123,18 @@ impl Image {
 
     pub(crate) fn manifests(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().filter(|it| it.kind == PartKind::Manifest)
+    }
+
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().filter(|it| it.kind != PartKind::Manifest)
+    }
+
+    /// The staging keys of the blobs that have their own files.
+    pub(crate) fn staged_files(&self) -> impl Iterator<Item = &String> {
+        self.parts.iter().filter_map(|part| match &part.staged {
+            Some(StagedPart::File { staging_key, .. }) => Some(staging_key),
+            Some(StagedPart::InBatch(_)) | None => None,
+        })
     }
 }
 
@@ -171,38 +205,53 @@ impl Repository {
         let (ordinary, others): (Vec<&Root>, Vec<&Root>) =
             self.selected.iter().partition(is_ordinary);
         let (mut images, mut carried) = (Vec::new(), HashSet::new());
-        for root in &self.refused {
-            self.carry(source, root, &mut carried, &mut HashMap::new())
-                .await?;
+        let refused = Vec::from_iter(&self.refused);
+        for (root, image) in self.read_each(source, &refused).await? {
+            self.carry(root, image, &mut carried, &mut HashMap::new());
         }
-        for root in ordinary {
-            self.carry(source, root, &mut carried, sizes).await?;
-            images.push(root.clone());
+        for roots in ordinary.chunks(READ_TOGETHER) {
+            for (root, image) in self.read_each(source, roots).await? {
+                self.carry(root, image, &mut carried, sizes);
+                images.push(root.clone());
+            }
         }
+
         // An image is larger than each image that it carries.
-        let mut by_size = Vec::new();
-        for root in others.into_iter().filter(|it| !carried.contains(*it)) {
-            let image = refusal(self.read(source, root).await)?;
-            let size = image.map_or(usize::MAX, |it| it.parts.len() + it.attachments.len());
-            by_size.push((Reverse(size), root));
-        }
-        by_size.sort_by_key(|(size, _)| *size);
-        for (_, root) in by_size {
+        let others = Vec::from_iter(others.into_iter().filter(|it| !carried.contains(*it)));
+        let mut by_size = self.read_each(source, &others).await?;
+        by_size.sort_by_key(|(_, image)| {
+            let size = |it: &Image| it.parts.len() + it.attachments.len();
+            Reverse(image.as_ref().map_or(usize::MAX, size))
+        });
+        for (root, image) in by_size {
             if !carried.contains(root) {
-                self.carry(source, root, &mut carried, sizes).await?;
+                self.carry(root, image, &mut carried, sizes);
                 images.push(root.clone());
             }
         }
         Ok(images)
     }
 
-    async fn carry(
+    /// Each root with its image, unless that is refused.
+    async fn read_each<'r>(
         &self,
         source: &impl ManifestSource,
+        roots: &[&'r Root],
+    ) -> Result<Vec<(&'r Root, Option<Image>)>, ArchiveError> {
+        let reads = roots.iter().map(async |root| {
+            let image = refusal(self.read(source, root).await)?;
+            Ok((*root, image.ok()))
+        });
+        run_side_by_side(ITEMS_AT_ONCE, reads).await
+    }
+
+    fn carry(
+        &self,
         root: &Root,
+        image: Option<Image>,
         carried: &mut HashSet<Root>,
         sizes: &mut HashMap<Digest, u64>,
-    ) -> Result<(), ArchiveError> {
+    ) {
         // Also if the image fails: its attachments, and theirs, fail with it. Those of its platforms may be unknown then,
         // and are copied on their own.
         let mut attached: Vec<&Root> = self.attached_to(&root.digest).collect();
@@ -211,7 +260,7 @@ impl Repository {
                 attached.extend(self.attached_to(&attachment.digest));
             }
         }
-        if let Ok(image) = refusal(self.read(source, root).await)? {
+        if let Some(image) = image {
             carried.extend(image.roots().cloned());
             carried.extend(
                 image
@@ -220,7 +269,6 @@ impl Repository {
             );
             sizes.extend(image.parts.into_iter().map(|it| (it.digest, it.size)));
         }
-        Ok(())
     }
 
     pub(crate) fn attached_to(&self, subject: &Digest) -> impl Iterator<Item = &Root> + use<'_> {

@@ -14,11 +14,10 @@ mod selection;
 
 pub use error::ArchiveError;
 pub use export::{ExportOptions, export};
-pub use import::batch::{ImageReply, ImportBatch};
 pub use import::importer::Importer;
 pub use import::names::{Destination, Renaming};
 pub use import::referrer_tags::tag_referrers;
-pub use import::{ImportOptions, Receiver, import};
+pub use import::{ImportOptions, Receiver, UndeliveredFiles, import};
 pub use layout::Layout;
-pub use report::{ImageOutcome, ImageStatus, Observer, Progress};
+pub use report::{ImageOutcome, Observer, Progress};
 pub use selection::Selection;

@@ -2,23 +2,10 @@
 
 use std::collections::HashMap;
 
+use roadstead_commands::ImageStatus;
 use roadstead_oci::{Digest, Name};
-use serde::{Deserialize, Serialize};
 
 use crate::image::{Image, Root};
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ImageStatus {
-    Exported,
-    /// The image, its tag or an attachment is new.
-    Imported,
-    /// The tag had this other image.
-    Replaced(Digest),
-    Unchanged,
-    /// With cause and remedy.
-    Failed(String),
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageOutcome {

@@ -56,6 +56,11 @@ impl RequiredAccess {
         Self::repository(name, &[AccessAction::Pull, AccessAction::Push])
     }
 
+    /// The users and the former images in a history.
+    pub(crate) fn audit(name: &Name) -> Self {
+        Self::repository(name, &[AccessAction::Pull, AccessAction::Audit])
+    }
+
     /// `DELETE`.
     pub fn delete(name: &Name) -> Self {
         Self::repository(name, &[AccessAction::Delete])

@@ -38,8 +38,19 @@ impl AccessRules {
 
     /// Applies other rules to all requests from now on. Invalid ones change nothing. The known keys of issuers stay.
     pub fn replace(&self, settings: &AccessSettings) -> Result<(), Vec<RuleMistake>> {
+        self.replace_after(settings, || {})
+    }
+
+    /// As [`replace`](Self::replace). Calls `first` once the rules have proved valid, and before any request gets them.
+    pub fn replace_after(
+        &self,
+        settings: &AccessSettings,
+        first: impl FnOnce(),
+    ) -> Result<(), Vec<RuleMistake>> {
         let rules = RuleBook::build(settings)?;
         let identities = IdentityRules::build(&settings.identities, &self.identities())?;
+        first();
+
         let mut current = self.0.write();
         current.rules = Some(Arc::new(rules.with_addresses(current.has_addresses)));
         current.fingerprint = fingerprint(settings);

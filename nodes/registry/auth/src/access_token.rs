@@ -15,7 +15,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
 use lru::LruCache;
 use parking_lot::Mutex;
-use roadstead_config::AccessAction;
+use roadstead_config::{AccessAction, ROBOT_PREFIX};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
@@ -154,7 +154,7 @@ impl AccessToken {
     pub(crate) fn user(&self) -> String {
         match &self.owner {
             Some(owner) => owner.clone(),
-            None => format!("robot:{}", self.name),
+            None => format!("{ROBOT_PREFIX}{}", self.name),
         }
     }
 }

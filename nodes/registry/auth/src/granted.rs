@@ -7,7 +7,7 @@ mod visibility;
 use std::sync::Arc;
 
 use roadstead_config::AccessAction;
-use roadstead_oci::Name;
+use roadstead_oci::{Name, NamePatterns};
 
 use crate::access::{RequiredAccess, Resource};
 use crate::rules::{RuleBook, RuleVisibility, Subject};
@@ -80,9 +80,10 @@ impl Granted {
         }
     }
 
-    /// Users manage their own tokens, and administrators all.
+    /// Users manage their own tokens, administrators all, and those of a namespace its robots.
     pub fn manages_tokens(&self) -> bool {
-        self.token_owner().is_some() || (self.user.is_some() && self.administers())
+        let is_administrator = || self.administers() || !self.administered().is_empty();
+        self.token_owner().is_some() || (self.user.is_some() && is_administrator())
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -109,6 +110,11 @@ impl Granted {
     /// Whether the client may push to this repository.
     pub fn may_push(&self, name: &Name) -> bool {
         self.may(&RequiredAccess::push(name))
+    }
+
+    /// Whether the client may see who changed the tags of this repository, and their former images.
+    pub fn may_audit(&self, name: &Name) -> bool {
+        self.may_push(name) || self.may(&RequiredAccess::audit(name))
     }
 
     /// Whether the client may delete in this repository.
@@ -190,6 +196,16 @@ impl Granted {
         }
     }
 
+    /// The repositories in which the client has the action `admin`. For all other repositories, ask [`oversees`](Self::oversees)
+    /// and [`administers`](Self::administers).
+    pub fn administered(&self) -> NamePatterns {
+        match &self.permissions {
+            Permissions::Rules(book) => book.administered_by(self.subject()).collect(),
+            Permissions::Limited(limited) => limited.administered(),
+            Permissions::Everything | Permissions::Token(_) => NamePatterns::default(),
+        }
+    }
+
     /// For a new token of this user: a sentence for each pattern in which the rules deny the user one of these actions.
     pub fn scope_warnings(&self, repositories: &[String], actions: &[String]) -> Vec<String> {
         match &self.permissions {
@@ -212,7 +228,7 @@ impl Granted {
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct VisibleRepositories {
     all: bool,
-    /// Those that the rules show to the user; with a limited credential, to every client.
+    /// Those that the rules show to the user; with a limited credential, to its robot or to every client.
     by_rules: Option<RuleVisibility>,
     /// Those in the scope of a limited credential. One of the items is enough.
     by_scope: Vec<RuleVisibility>,

@@ -41,7 +41,7 @@ pub use identity::{BEARER_TOKEN_LIFETIME, IssuedToken, SESSION_LIFETIME};
 pub use oidc::{FinishedLogin, OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
 pub use options::{AuthOptions, TokenKey, TokenKeys};
 pub use request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied, RefusedToken};
-pub use rules::{RuleMistake, is_same_user, scope_warnings};
+pub use rules::{RuleMistake, RuledNamespaces, is_same_user, overlap, scope_warnings};
 pub use session::{SessionStamp, Sessions};
 pub use token::try_key_set;
 pub use token_service::{TokenCredentials, TokenService};

@@ -139,6 +139,7 @@ impl HtpasswdLogin {
                     scope: identity.rights,
                     bearers: identity.rules,
                     owner: None,
+                    robot: None,
                     groups: Vec::new(),
                 });
                 Some(Granted::new(Some(identity.user), permissions))
@@ -155,11 +156,15 @@ impl HtpasswdLogin {
         if let Some(tokens) = &self.verifier.tokens {
             tokens.record_use(token);
         }
+
+        let mut books = rules.iter();
+        let has_lost_team = books.any(|book| book.namespaces.missing_for(&token.name).is_some());
         let permissions = Permissions::Limited(LimitedPermissions {
             rules,
-            scope: self.scopes.of(token),
+            scope: self.scopes.of(token).filter(|_| !has_lost_team),
             bearers: vec![BEARER.to_owned()],
             owner: token.owner.clone(),
+            robot: token.owner.is_none().then(|| token.user()),
             groups: token.groups.clone(),
         });
         Granted::new(Some(token.user()), permissions).by_token(UsedToken {

@@ -9,11 +9,13 @@ use roadstead_oci::{GlobKind, Globs, Name, is_name_pattern};
 
 use crate::access::Resource;
 
+mod namespaces;
 mod overlap;
 mod prefixes;
 mod subject;
 
-pub use overlap::scope_warnings;
+pub use namespaces::RuledNamespaces;
+pub use overlap::{overlap, scope_warnings};
 use prefixes::Prefixes;
 use subject::RuleSubjects;
 pub(crate) use subject::Subject;
@@ -56,6 +58,7 @@ pub(crate) struct RuleBook {
     /// Each pattern of `globs`, and the rules that use it.
     patterns: Vec<String>,
     rules_of: Vec<Vec<usize>>,
+    pub(crate) namespaces: RuledNamespaces,
 }
 
 /// The repositories that the catalog shows to a user.
@@ -120,6 +123,7 @@ impl RuleBook {
                 globs,
                 patterns,
                 rules_of,
+                namespaces: RuledNamespaces::of(settings),
             }),
             Ok(_) => Err(mistakes),
             Err(error) => {
@@ -249,6 +253,12 @@ impl RuleBook {
             .any(|pattern| pattern == EVERY_REPOSITORY)
     }
 
+    /// The repositories in which rules give a user the action `admin`.
+    pub(crate) fn administered_by(&self, user: Subject<'_>) -> impl Iterator<Item = String> {
+        self.patterns_for(user, AccessAction::Admin)
+            .map(str::to_owned)
+    }
+
     /// The patterns of the rules that allow a user this action.
     fn patterns_for(&self, user: Subject<'_>, action: AccessAction) -> impl Iterator<Item = &str> {
         let patterns = self.patterns.iter().zip(&self.rules_of);
@@ -313,10 +323,16 @@ impl CompiledRule {
                 }),
             }
         }
+
+        // A client that pushes sees as much as an auditor, so a user's token may have either action.
+        let mut actions: BTreeSet<_> = rule.actions.iter().copied().collect();
+        if actions.contains(&AccessAction::Push) {
+            actions.insert(AccessAction::Audit);
+        }
         Self {
             subjects,
             anonymous: rule.anonymous,
-            actions: rule.actions.iter().copied().collect(),
+            actions,
         }
     }
 

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_http_server::RequestHandle;
+use roadstead_images::RegistryError;
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
 use crate::client;
-use crate::error::RegistryError;
 
 /// A request that was held up for this long is refused even if its connection is open. An overloaded machine has shorter
 /// pauses, which must not fail pushes.

@@ -9,20 +9,22 @@ pub(crate) mod read_ahead;
 pub(crate) mod removal;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_config::Config;
 use roadstead_disk_cache::DiskCache;
+use roadstead_images::{RegistryError, Slots};
+use roadstead_journal::Journal;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
-use roadstead_repository::{ImageNote, MirrorScope};
+use roadstead_repository::{HoldPeriods, ImageNote, MirrorScope, hold_periods};
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_storage_state::{PushRefusal, StorageState};
 use roadstead_tag_rules::ImmutableTags;
-use roadstead_util::Problems;
+use roadstead_util::{Derived, Live, Problems};
 use roadstead_verify::DamageRecords;
 use roadstead_webhooks::Notifier;
 use tokio_util::task::TaskTracker;
@@ -30,12 +32,8 @@ use tokio_util::task::TaskTracker;
 use crate::blocklist::Blocklist;
 use crate::changes::{ChangeListener, ChangeListeners, ContentChange};
 use crate::collection_tracker::CollectionTracker;
-use crate::error::RegistryError;
 use crate::interruptions::Interruptions;
-use crate::journal::Journal;
 use crate::keys::SigningKeys;
-use crate::memory_budget::Slots;
-use crate::write_refusals::{PushRefusal, WriteRefusals};
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -44,9 +42,14 @@ use crate::write_refusals::{PushRefusal, WriteRefusals};
 pub struct Backend {
     pub store: Arc<dyn Driver>,
     pub metadata: Arc<dyn Metadata>,
+    /// The configuration of the start. For quotas, immutable tags, retention and access rules, ask `policy`.
     pub config: Arc<Config>,
+    /// The configuration in force: the same, with the [policy](Config::POLICY) that was loaded last.
+    pub policy: Live<Config>,
     /// This node writes only while it holds the lease.
     pub lease: Lease,
+    /// Tells which writes work. It has the same store and lease.
+    pub storage: StorageState,
     pub journal: Arc<Journal>,
     /// The garbage collection, as far as this process knows it.
     pub collection: CollectionTracker,
@@ -64,8 +67,6 @@ pub struct Backend {
     pub(crate) redirects: Redirects,
 
     wakeup: Wakeup,
-    /// The read-only mode that operators switch on and off at the debug address.
-    refuses_writes: Arc<AtomicBool>,
 }
 
 /// The parts that save requests to the store.
@@ -83,7 +84,7 @@ pub struct Caches {
 #[derive(Clone, Debug)]
 pub struct ContentRules {
     pub blocked: Arc<Blocklist>,
-    pub(crate) immutable: Arc<ImmutableTags>,
+    pub(crate) immutable: Arc<Derived<Config, ImmutableTags>>,
     pub mirrored: Arc<MirrorScope>,
 }
 
@@ -93,7 +94,6 @@ pub struct NodeHealth {
     /// The content that is known to be damaged.
     pub damage: Arc<DamageRecords>,
     pub problems: Problems,
-    pub refusals: Arc<WriteRefusals>,
     /// Whether the cluster has replaced this node's kind of `auth`.
     pub auth_status: AuthStatus,
 }
@@ -105,6 +105,11 @@ impl Backend {
 
     pub fn rules(&self) -> &ContentRules {
         &self.rules
+    }
+
+    /// How long pulls and the undo keep images, by the policy in force.
+    pub fn hold_periods(&self) -> HoldPeriods {
+        hold_periods(&self.policy.get())
     }
 
     pub fn health(&self) -> &NodeHealth {
@@ -148,12 +153,7 @@ impl Backend {
 
     /// The reason for which the storage refuses pushes, if it does.
     pub fn push_refusal(&self) -> Option<PushRefusal> {
-        self.health.refusals.push_refusal()
-    }
-
-    /// Whether requests to the store cost time and money.
-    pub fn is_on_bucket(&self) -> bool {
-        !matches!(self.store.name(), "filesystem" | "inmemory")
+        self.storage.refusals.push_refusal()
     }
 
     /// Records a failed write that the driver's wrapper does not see: of a stream, a removal, or the session log.
@@ -170,16 +170,14 @@ impl Backend {
             _ => None,
         };
         if let Some(refusal) = refusal {
-            self.health.refusals.write_refused(refusal);
+            self.storage.refusals.write_refused(refusal);
         }
     }
 
     /// Finds out whether the store takes writes now, and brings [`Self::push_refusal`] up to date.
     pub async fn test_writes(&self) {
-        if !self.is_read_only() {
-            let pending = self.health.problems.pending_writes();
-            Box::pin(self.health.refusals.test(&*self.store, &pending)).await;
-        }
+        let pending = self.health.problems.pending_writes();
+        self.storage.test_writes(&pending).await;
     }
 
     /// The pauses and isolations of this node, up to this moment.
@@ -191,12 +189,7 @@ impl Backend {
 
     /// Whether all writes are refused.
     pub fn is_read_only(&self) -> bool {
-        self.config.storage.read_only || self.refuses_writes.load(Ordering::Relaxed)
-    }
-
-    /// Refuses new writes from now on, or accepts them again. Writes in progress are finished.
-    pub fn set_read_only(&self, read_only: bool) {
-        self.refuses_writes.store(read_only, Ordering::Relaxed);
+        self.storage.is_read_only()
     }
 
     /// Stores notes durably. Call it before the links change: a collection reads the links first, and so finds each image in
@@ -212,7 +205,9 @@ impl Backend {
     pub async fn quiesce(&self) {
         self.background.close();
         self.background.wait().await;
-        self.journal.close(self.lease.is_single_registry()).await;
+        if !self.is_read_only() {
+            self.journal.finish(self.lease.is_single_registry()).await;
+        }
     }
 
     /// Looks content up in the cache, and confirms that its link and bytes still exist if the store can check that
@@ -239,7 +234,7 @@ impl Backend {
         generation: ReadGeneration,
         key: &CacheKey,
     ) -> Option<u64> {
-        let is_needed = self.caches.reads.is_shared();
+        let is_needed = self.store.kind().is_bucket();
         is_needed.then(|| self.caches.lookups.read_generation_number(generation, key))?
     }
 

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
+use roadstead_images::{Missing, RegistryError};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{
     FileContent, OpenFile, Optional as _, StoreError, UrlMethod, layout,
@@ -18,9 +19,7 @@ use crate::backend::gc_guard::{
 };
 use crate::backend::read_ahead::{LinkTarget, read_ahead};
 use crate::backend::removal::end_announced_removal;
-use crate::error::RegistryError;
 use crate::in_flight::InFlightGuard;
-use crate::missing::Missing;
 use held::held;
 
 /// The blobs of all repositories: `/v2/<name>/blobs/<digest>`.
@@ -242,7 +241,7 @@ impl Blobs {
             // Most lookups of a push find no link, so reading ahead would waste a request.
             let linked = self.backend.shared_link(&link, None).await?;
             linked.map(LinkTarget::unread)
-        } else if self.backend.caches.reads.is_shared() {
+        } else if self.backend.store.kind().is_bucket() {
             let reading = self.backend.pull_link(&link, key, generation);
             Box::pin(read_ahead(
                 reading,

@@ -11,6 +11,7 @@ use futures::StreamExt as _;
 use parking_lot::RwLock;
 use roadstead_config::BlockedDigests;
 use roadstead_disk_cache::DiskCache;
+use roadstead_images::{BlockedContent, ManifestReader, RegistryError};
 use roadstead_oci::{
     Algorithm, Child, Digest, Hasher, Manifest, MediaType, Name, References, Shape,
 };
@@ -18,8 +19,6 @@ use roadstead_storage_driver::{Driver, StoreError, layout};
 use roadstead_util::fingerprint;
 use tokio::sync::Notify;
 
-use crate::error::{BlockedContent, RegistryError};
-use crate::manifest_reader::ManifestReader;
 use crate::receive::hash;
 
 /// Pauses between searches for blocked digests that the store lacked. Most never arrive, and a bucket charges each request.

@@ -56,8 +56,8 @@ mod tests {
 
     use super::*;
     use crate::content::Content;
-    use crate::error::RegistryError;
     use crate::manifests::push::ManifestPush;
+    use roadstead_images::RegistryError;
 
     #[tokio::test]
     async fn references_of_a_manifest_are_not_looked_up_after_the_client_left() {

@@ -4,22 +4,21 @@ use std::sync::Arc;
 
 use roadstead_cache::{Cache, CacheOptions};
 use roadstead_config::Config;
+use roadstead_images::{Catalog, ImageReader, ManifestReader};
 use roadstead_metadata_client::{Metadata, Unavailable};
+use roadstead_pulls::PullRecorder;
+use roadstead_quotas::Quotas;
 use roadstead_storage_driver::Driver;
 
 use crate::backend::Backend;
 use crate::backend::open::{BackendParts, BackendRole};
 use crate::blobs::Blobs;
-use crate::catalog::Catalog;
-use crate::images::ImageReader;
+use crate::interrupted_changes::{CompletionState, InterruptedChanges};
 use crate::maintenance::Maintenance;
-use crate::manifest_reader::ManifestReader;
 use crate::manifests::Manifests;
-use crate::pull_recorder::PullRecorder;
 use crate::referrers::{Referrers, SubjectIndex};
 use crate::tags::Tags;
 use crate::uploads::Uploads;
-use crate::usage::Quotas;
 use crate::withheld::WithheldBlobs;
 
 /// One of each service, over one backend.
@@ -36,25 +35,43 @@ pub struct Content {
     pub quotas: Arc<Quotas>,
     pub pulls: Arc<PullRecorder>,
     pub maintenance: Maintenance,
+    completion: CompletionState,
 }
 
 impl Content {
     pub fn image_reader(&self) -> ImageReader {
         let backend = &self.backend;
-        let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.config);
-        new.index = Some(Arc::clone(&self.referrers.0));
+        let mut new = ImageReader::new(
+            &backend.store,
+            &self.manifests.reader,
+            &backend.policy.get(),
+        );
+        new.index = Some(Arc::<SubjectIndex>::clone(&self.referrers.0));
         new.journal = Arc::clone(&backend.journal);
         new.pulls = Some(Arc::clone(&self.pulls));
         new
     }
 
+    pub fn interrupted_changes(&self) -> InterruptedChanges<'_> {
+        InterruptedChanges {
+            backend: &self.backend,
+            tags: &self.tags,
+            manifests: &self.manifests,
+            state: &self.completion,
+        }
+    }
+
     pub fn new(backend: Backend) -> Arc<Self> {
-        let (store, config) = (&backend.store, &backend.config);
+        let store = &backend.store;
         let reader = ManifestReader::new(Arc::clone(store), backend.caches.lookups.clone());
         let tags = Tags::new(backend.clone());
         let subjects = SubjectIndex::new(backend.clone(), reader.clone());
-        let quotas = Quotas::new(&backend, reader.clone());
-        let pulls = Arc::new(PullRecorder::for_retention(Arc::clone(store), config));
+        let quotas = Quotas::new(&backend.storage, &backend.policy, reader.clone());
+        backend.add_listener(&quotas);
+        let pulls = Arc::new(PullRecorder::for_retention(
+            Arc::clone(store),
+            &backend.policy,
+        ));
         backend.add_listener(&pulls);
 
         Arc::new(Self {
@@ -70,10 +87,14 @@ impl Content {
             ),
             tags,
             referrers: Referrers(subjects),
-            catalog: Catalog(backend.clone()),
+            catalog: Catalog {
+                store: Arc::clone(store),
+                slots: Arc::clone(&backend.slots),
+            },
             quotas,
             pulls,
             maintenance: Maintenance::new(backend.clone()),
+            completion: CompletionState::default(),
             backend,
         })
     }

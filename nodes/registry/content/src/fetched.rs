@@ -1,5 +1,6 @@
 //! Keeps the records of what mirrors have fetched in step with the links. The mirror's `eviction/DESIGN.md` has the reasons.
 
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::FetchRecord;
@@ -8,7 +9,6 @@ use roadstead_storage_driver::{Existing, FencedPut, StoreError, layout};
 use crate::backend::Backend;
 use crate::backend::gc_guard::GcGuard;
 use crate::backend::links::{link_to, record_fetched};
-use crate::error::RegistryError;
 use crate::tags::moves::TaggedManifest;
 
 /// Links a fetched manifest, and records it and its tags as fetched. An existing link stays as it is and gets no record,

@@ -5,14 +5,14 @@ mod log_time;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::UploadPurging;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{Command, Outcome, SessionId, SessionStatus, Timestamp};
 use roadstead_oci::Name;
+use roadstead_quotas::{self, reference_uploads, unfinished_bytes};
 use roadstead_storage_driver::layout;
 use roadstead_telemetry::metrics::Metrics;
 
 use crate::backend::Backend;
-use crate::error::RegistryError;
-use crate::reference_uploads::{self, unfinished_bytes};
 use crate::referrers::records;
 use crate::uploads::unresolved::renounce;
 
@@ -160,7 +160,7 @@ impl Maintenance {
 
     async fn purge_reference_uploads(&self, before: SystemTime) -> Result<usize, RegistryError> {
         let store = &*self.backend.store;
-        let mut idle = reference_uploads::all(store).await?;
+        let mut idle = reference_uploads(store).await?;
         idle.retain(|upload| upload.written.is_some_and(|it| it < before));
         let mut result = store.abort_reference_uploads(before).await;
         for upload in &idle {
@@ -174,7 +174,7 @@ impl Maintenance {
         let store = &*self.backend.store;
         let before = unfinished_bytes(store).await.unwrap_or_default();
         // Not in a bucket, which shows only when a transfer began, not whether it is still running.
-        if !self.backend.is_on_bucket() {
+        if !self.backend.store.kind().is_bucket() {
             let now = self.backend.metadata.now_for_ages().await?;
             self.reclaim(now.minus(idle_for)).await?;
         }
@@ -216,7 +216,7 @@ impl Maintenance {
     /// Notices the end of a refusal of writes, also while no client pushes.
     pub async fn keep_testing_writes(self) {
         loop {
-            self.backend.health.refusals.until_test_is_due().await;
+            self.backend.storage.refusals.until_test_is_due().await;
             self.backend.test_writes().await;
             tokio::time::sleep(TEST_WRITES_EVERY).await;
         }

@@ -15,19 +15,16 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::try_join;
 use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
+use roadstead_images::{ManifestContent, ManifestReader, Missing, RegistryError, SMALL};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
+use roadstead_quotas::Quotas;
 use roadstead_storage_driver::{OpenFile, layout};
 
 use crate::backend::Backend;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, data, manifest_objects};
 use crate::backend::read_ahead::{LinkTarget, read_ahead};
-use crate::error::RegistryError;
-use crate::manifest_reader::{ManifestContent, ManifestReader};
-use crate::memory_budget::SMALL;
-use crate::missing::Missing;
 use crate::referrers::SubjectIndex;
 use crate::tags::Tags;
-use crate::usage::Quotas;
 use checked::CheckedContent;
 use delete::Deletions;
 
@@ -102,7 +99,7 @@ impl Manifests {
     ) -> Result<StoredManifest, RegistryError> {
         let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
         let requested = match reference {
-            Reference::Tag(tag) if self.backend.caches.reads.is_shared() => {
+            Reference::Tag(tag) if self.backend.store.kind().is_bucket() => {
                 // After a pause in the requests, the records of damage must be read again. That shares the tag's round trip.
                 let catching_up = self.backend.health.damage.catch_up().map(Ok);
                 let (digest, ()) = try_join(self.backend.pull_tag(name, tag), catching_up).await?;
@@ -115,7 +112,7 @@ impl Manifests {
 
         // A client may name any digest, such as that of a large layer in another repository. So only a tag's is read ahead.
         let reads_ahead =
-            matches!(reference, Reference::Tag(_)) && self.backend.caches.reads.is_shared();
+            matches!(reference, Reference::Tag(_)) && self.backend.store.kind().is_bucket();
         let stored = self.guarded_manifest(name, &requested, reads_ahead).await?;
         let stored = stored.map_err(|why| match (why, reference) {
             (Missing::NotInRepository, Reference::Tag(_)) => unknown(Missing::TagWithoutManifest),

@@ -10,7 +10,7 @@ use roadstead_storage_driver::{Driver, StagedUpload, StoreError, UploadWriter};
 use roadstead_util::{BUFFERS, Reservation, SMALL_BUFFER, UNRESERVED};
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::RegistryError;
+use roadstead_images::RegistryError;
 
 /// Bytes that are hashed and written together. A transfer holds two batches, or two small ones if the
 /// budget has no room.

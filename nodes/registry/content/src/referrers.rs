@@ -5,12 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::{join, try_join_all};
+use roadstead_images::{Page, RegistryError, SMALL, Slot};
 use roadstead_oci::{Descriptor, Digest, Manifest, Name, Shape, Tag};
-
-use crate::error::RegistryError;
-use crate::memory_budget::{SMALL, Slot};
-use crate::tags::Page;
+use roadstead_util::REQUESTS_AT_ONCE;
 
 pub(crate) mod records;
 mod subject_index;
@@ -18,7 +16,7 @@ mod subject_index;
 pub use subject_index::RepositorySubjects;
 pub(crate) use subject_index::SubjectIndex;
 
-/// Manifests that one request reads at a time.
+/// Manifests that one request reads from a disk at a time.
 const AT_ONCE: usize = 8;
 
 /// Candidates that one request reads before it needs a slot.
@@ -58,7 +56,13 @@ impl Referrers {
         candidates.retain(|it| Some(it.as_str()) > query.last);
         candidates.sort_unstable();
         candidates.dedup();
-        for some in candidates.chunks(AT_ONCE) {
+
+        let at_once = if self.0.backend.store.kind().is_bucket() {
+            REQUESTS_AT_ONCE.min(query.limit.saturating_add(AT_ONCE))
+        } else {
+            AT_ONCE
+        };
+        for some in candidates.chunks(at_once) {
             let lookups = some
                 .iter()
                 .map(|it| self.descriptor(name, &query, it, pushed.contains(it), &slot));
@@ -94,7 +98,7 @@ impl Referrers {
         name: &Name,
         subject: &Digest,
     ) -> Result<BTreeSet<Digest>, RegistryError> {
-        if !self.0.backend.is_on_bucket() {
+        if !self.0.backend.store.kind().is_bucket() {
             return Ok(BTreeSet::new());
         }
         Ok(records::entries(&*self.0.backend.store, name, subject).await?)
@@ -111,15 +115,16 @@ impl Referrers {
         slot: &Slot<'_>,
     ) -> Result<Option<Descriptor>, RegistryError> {
         let backend = &self.0.backend;
-        if backend.linked_manifest(name, digest).await?.is_none() {
+        let reading = self.0.reader.bytes_with_slot(digest, Some(slot));
+        let (link, bytes) = join(backend.linked_manifest(name, digest), reading).await;
+        if link?.is_none() {
             if has_entry && !backend.is_read_only() {
                 let removal = records::remove_entry(&*backend.store, name, query.subject, digest);
                 let _repeated_by_the_next_request = removal.await;
             }
             return Ok(None);
         }
-        let bytes = self.0.reader.bytes_with_slot(digest, Some(slot)).await?;
-        Ok(bytes.filter(|it| it.matches(digest)).and_then(|bytes| {
+        Ok(bytes?.filter(|it| it.matches(digest)).and_then(|bytes| {
             let manifest = Manifest::parse(&bytes, None).ok()?;
             let descriptor = manifest.as_referrer(digest.clone(), bytes.len() as u64);
             // A client may list a manifest without a subject under the referrers tag.

@@ -1,6 +1,7 @@
 //! Tags: listed in byte order, a page at a time, and deleted.
 
 mod creation_lock;
+pub(crate) mod editor;
 pub(crate) mod immutable;
 pub(crate) mod moves;
 pub(crate) mod removal_fence;
@@ -10,41 +11,20 @@ mod restorable;
 pub(crate) mod writer;
 
 use roadstead_cache::TagChange;
+use roadstead_images::{Missing, Page, RegistryError};
+use roadstead_journal::LinkChange;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::list_tags;
 use roadstead_storage_driver::{FileVersion, StoreError, layout};
 
 use crate::backend::Backend;
-use crate::changes::{LinkChange, Origin, TagUpdate};
-use crate::error::RegistryError;
-use crate::missing::Missing;
+use crate::changes::{Origin, TagUpdate};
 use immutable::TagCreations;
 use removal_fence::FencedTags;
 use writer::TagEdit;
 
 /// Tags that a request lists before it needs a slot.
 const SHORT_LIST: usize = 1000;
-
-#[derive(Debug, PartialEq, Eq)]
-pub struct Page<T> {
-    pub items: Vec<T>,
-    pub more: bool,
-}
-
-impl<T> Default for Page<T> {
-    fn default() -> Self {
-        Self::cut(Vec::new(), 0)
-    }
-}
-
-impl<T> Page<T> {
-    /// Makes a page of `limit` items, out of up to `limit + 1`.
-    pub fn cut(mut items: Vec<T>, limit: usize) -> Self {
-        let more = items.len() > limit;
-        items.truncate(limit);
-        Self { items, more }
-    }
-}
 
 /// The tags of all repositories: `/v2/<name>/tags/list`.
 #[derive(Debug, Clone)]
@@ -111,6 +91,7 @@ impl Tags {
         origin: &Origin,
     ) -> Result<bool, RegistryError> {
         let epoch = self.backend.lease.epoch();
+        let began = self.backend.journal.now();
         let Some((seen, old)) = self.read_version(name, tag).await? else {
             // An earlier attempt may have ended before it reported the removal.
             self.backend
@@ -127,14 +108,19 @@ impl Tags {
             return Ok(false);
         }
         let change = LinkChange::new(Reference::Tag(tag.clone()), old.clone(), None);
-        let lost = old.clone().map(|it| (Some(tag.clone()), it));
-        Box::pin(self.keep_undoable(name, Vec::from_iter(lost))).await?;
         let mut update = TagUpdate::new(name, origin);
         update.announced = old;
         update.epoch = epoch;
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
-                let fence = self.fence(name, std::slice::from_ref(tag)).await?;
+                // The history must see that a push since the read has overlapped the deletion.
+                editor.intent.context.began = began;
+
+                let fencing = self.fence(name, std::slice::from_ref(tag));
+                let (fence, recorded) = tokio::join!(fencing, editor.record(vec![change.clone()]));
+                let fence = fence?;
+                recorded?;
+
                 editor.remove(&fence, vec![(change.clone(), seen)]).await?;
                 // Reports the deletion even if a push has moved the tag meanwhile: that push counts as the later request.
                 editor.changes = vec![change];

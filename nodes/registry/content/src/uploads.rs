@@ -15,18 +15,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use roadstead_http_server::body::Body;
+use roadstead_images::{Missing, RegistryError};
 use roadstead_metadata_client::{
     Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
 };
 use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
+use roadstead_quotas::Quotas;
+use roadstead_storage_driver::StagedUpload;
 
 use crate::backend::Backend;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
-use crate::error::RegistryError;
-use crate::missing::Missing;
 use crate::receive::{ChunkObserver, ReceivedBody, SideChannels, receive};
 use crate::upload_token::UploadState;
-use crate::usage::Quotas;
 use seal::{SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
 use small::{SmallBlob, is_unstaged};
@@ -337,6 +337,29 @@ impl Uploads {
         let published = publishing.await;
         self.discard(whole.segments);
         published
+    }
+
+    /// Publishes a blob that a command has staged. The command has compared the bytes with the digest as it wrote them, and has
+    /// the keys of the storage, so they are not read again. The caller discards the staged file.
+    pub async fn push_staged(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        staged: StagedUpload,
+    ) -> Result<(), RegistryError> {
+        let StagedUpload {
+            staging_key,
+            length,
+        } = staged;
+        self.quotas.admit_upload(name, digest, length).await?;
+
+        let now = self.backend.metadata.now().await?;
+        let origin = self.backend.keys.mint(name, now);
+        let whole = SealedUpload::first(vec![Segment {
+            staging_key,
+            length,
+        }]);
+        self.publish(&origin, digest, &whole).await
     }
 
     /// Stores a chunk of a session. A session without a record expires after `EMPTY_SESSION_LIFETIME`. If its first chunk is

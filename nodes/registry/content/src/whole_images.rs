@@ -3,10 +3,10 @@
 //! containerd and podman need the index, the platform's manifest, its config and its layers. Docker 29 also needs the attestation that
 //! the index lists for the platform.
 
+use roadstead_images::RegistryError;
 use roadstead_oci::{Child, Digest, Manifest, Name, Platform, Reference};
 
 use crate::content::Content;
-use crate::error::RegistryError;
 
 /// Manifests of one image that are examined: more than an index has platforms.
 const MANIFESTS: usize = 128;

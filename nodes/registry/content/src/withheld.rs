@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use lru::LruCache;
 use parking_lot::Mutex;
+use roadstead_images::{BlockedContent, ManifestReader, RegistryError};
 use roadstead_oci::{Algorithm, Digest, Manifest, Name, References};
 use roadstead_repository::list_revisions;
 use roadstead_storage_driver::layout::{self, own};
@@ -20,8 +21,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::backend::Backend;
 use crate::blocklist::{AT_ONCE, Blocklist, refuse};
-use crate::error::{BlockedContent, RegistryError};
-use crate::manifest_reader::ManifestReader;
 
 /// Time that requests wait for the manifests of a new list. The store may be down.
 const LIST_WITHIN: Duration = Duration::from_secs(3);

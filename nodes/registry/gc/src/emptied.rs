@@ -12,7 +12,7 @@ const OWN: [&str; 3] = [LAYERS, "_manifests", "_uploads"];
 /// A failure leaves only empty directories, which the next collection finds again.
 pub(crate) async fn remove_emptied(store: &dyn Driver, repositories: &[StorePath]) {
     // A bucket has no empty directories.
-    if store.name() != "filesystem" {
+    if !store.kind().is_directory() {
         return;
     }
 

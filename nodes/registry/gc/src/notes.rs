@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
 
 use futures::TryStreamExt as _;
-use roadstead_content::{Journal, JournalListing};
+use roadstead_journal::{Journal, JournalListing};
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{read_link, side_by_side};
 use roadstead_repository::{ImageNote, Inventory, NoteKind, store_time};

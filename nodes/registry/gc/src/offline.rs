@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
-use roadstead_config::DriverKind;
-use roadstead_content::{Backend, hold_periods};
+use roadstead_content::Backend;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
@@ -58,7 +57,7 @@ pub async fn carry_out_offline(
     }
 
     let store = &*backend.store;
-    let periods = hold_periods(&backend.config);
+    let periods = backend.hold_periods();
     let summary = collect(
         store,
         options,
@@ -146,7 +145,7 @@ async fn is_emptied_bucket(node: Option<&Backend>) -> Result<bool, StoreError> {
     let Some(backend) = node else {
         return Ok(false);
     };
-    if matches!(backend.config.storage.driver, DriverKind::Filesystem { .. }) {
+    if backend.store.kind().is_directory() {
         return Ok(false);
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::{FutureExt as _, TryStreamExt as _};
-use roadstead_content::{Journal, JournalListing};
+use roadstead_journal::{Journal, JournalListing};
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, side_by_side};
@@ -275,7 +275,7 @@ async fn read_views(
     drop(listed);
 
     // Read the records after the tags. The loss of a tag is recorded before it happens, so the mark sees the tag or its record.
-    let mut records = HoldRecords::without_pulls(store, policy.periods).await?;
+    let mut records = HoldRecords::without_pulls(store, &policy.periods).await?;
     if let Some(journal) = policy.journal {
         journal.migrate_in_memory().await?;
     }
@@ -283,8 +283,8 @@ async fn read_views(
     let has_undo = !records.undo.history.present().is_zero();
     let has_journal = !journals.is_empty();
     if policy.untagged || has_undo || has_journal {
-        records.read_pulls(store, policy.periods).await?;
-        records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
+        records.read_pulls(store, &policy.periods).await?;
+        records.add_unsaved_uses(policy.unsaved_uses, &policy.periods);
         journals
             .add_to(store, &records, mirrors, inventory, &mut views)
             .boxed()

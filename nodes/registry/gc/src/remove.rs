@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::Journal;
+use roadstead_journal::Journal;
 use roadstead_machine::GcObject;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{

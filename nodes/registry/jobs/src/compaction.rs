@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, Turn};
-use roadstead_content::{Backend, Content};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, Turn};
+use roadstead_content::Content;
 use tokio::time::Instant;
 
 /// An idle bucket charges two listings for each look.
@@ -63,6 +63,7 @@ impl Compaction {
 
 impl Job for Compaction {
     const NAME: &str = "history compaction";
+    const NEEDS: Needs = Needs::Writes;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(self.interval)
@@ -84,9 +85,6 @@ impl Job for Compaction {
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
         self.end_waiting();
         let backend = &self.content.backend;
-        if !takes_writes(backend) {
-            return Ok(Some(BUSY_INTERVAL));
-        }
 
         let (batches, pulls) =
             tokio::join!(backend.journal.compact_all(), self.content.pulls.compact());
@@ -117,6 +115,7 @@ pub(crate) struct HistorySweep(pub(crate) Arc<Content>);
 
 impl Job for HistorySweep {
     const NAME: &str = "history cleanup";
+    const NEEDS: Needs = Needs::Writes;
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -128,13 +127,10 @@ impl Job for HistorySweep {
 
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
         let backend = &self.0.backend;
-        if !takes_writes(backend) {
-            return Ok(Some(IDLE_INTERVAL));
-        }
         backend.journal.sweep().await?;
 
-        let rules = backend
-            .config
+        let config = backend.policy.get();
+        let rules = config
             .retention
             .iter()
             .flat_map(|retention| &retention.rules);
@@ -146,9 +142,4 @@ impl Job for HistorySweep {
     }
 
     fn failed(&mut self) {}
-}
-
-/// An operator may have switched writes off to copy the storage. Status reports an outage itself.
-fn takes_writes(backend: &Backend) -> bool {
-    !backend.is_read_only() && !backend.store.health().is_degraded()
 }

@@ -133,6 +133,7 @@ impl Dispatcher {
                 let print = |progress| reply(AdminReply::Retention(progress));
                 let mut retention = self.retention.clone();
                 retention.interrupted = envelope.interrupted;
+                retention.within = envelope.within;
                 Box::pin(retention.carry_out(&command, &print)).await?;
             }
             AdminCommand::Repair(repairs) => {

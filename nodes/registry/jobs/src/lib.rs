@@ -4,7 +4,9 @@
 
 mod compaction;
 mod dispatcher;
+mod intent_search;
 mod missing_tags;
+mod namespace_usage;
 mod repair;
 mod replication;
 mod tasks;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, Turn};
-use roadstead_content::{Content, MissingTags, SearchExtent};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, Turn};
+use roadstead_content::Content;
+use roadstead_journal::{MissingTags, SearchExtent};
 use tokio::time::Instant;
 
 /// While tags are missing, their repositories are read this often, so that the metric and the log soon show their return.
@@ -36,6 +37,7 @@ impl MissingTagSearch {
 
 impl Job for MissingTagSearch {
     const NAME: &str = "search for missing tags";
+    const NEEDS: Needs = Needs::Writes;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(Some(Duration::from_hours(24)))
@@ -55,10 +57,6 @@ impl Job for MissingTagSearch {
         self.recheck_at = None;
 
         let backend = &self.content.backend;
-        if backend.is_read_only() || backend.store.health().is_degraded() {
-            return Ok(Some(RECHECK_INTERVAL));
-        }
-
         let mirrors = &backend.rules().mirrored;
         let found = Box::pin(backend.journal.search_missing(mirrors, extent)).await?;
         self.publish(&found);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, Turn};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, Turn};
 use roadstead_replication::Replication;
 
 /// A node that does not lead asks this often whether it should: pushes wait meanwhile.
@@ -13,6 +13,7 @@ pub(crate) struct ReplicationJob(pub(crate) Arc<Replication>);
 
 impl Job for ReplicationJob {
     const NAME: &str = "replication";
+    const NEEDS: Needs = Needs::Nothing;
     const HAS_OWN_STATUS: bool = true;
 
     fn schedule(&self) -> Schedule {

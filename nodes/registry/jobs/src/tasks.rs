@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_admin::{AdminSocket, Handler as _, MAILBOX_INTERVAL, Scheduler, serve_mailbox};
+use roadstead_admin::{
+    AdminSocket, Handler as _, Job as _, MAILBOX_INTERVAL, Scheduler, serve_mailbox,
+};
 use roadstead_archive::Importer;
 use roadstead_content::{Backend, Content, ManifestKey};
 use roadstead_gc::{Collector, Coordinator};
@@ -11,6 +13,7 @@ use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
 use roadstead_retention::{Retention, RetentionJob};
+use roadstead_storage_state::Writes;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio::time::timeout;
@@ -18,7 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::compaction::{Compaction, HistorySweep};
 use crate::dispatcher::{Dispatcher, OfflineStorage};
+use crate::intent_search::IntentSearch;
 use crate::missing_tags::MissingTagSearch;
+use crate::namespace_usage::NamespaceUsage;
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
 use crate::verification::Verification;
@@ -144,7 +149,7 @@ impl Jobs {
         if writes || !backend.lease.is_single_registry() {
             let coordinator = Coordinator::new(collector.clone());
             tasks.spawn_graceful("gc", scheduler.clone().run(coordinator));
-            let uses_socket = !sockets.is_empty() && !backend.is_on_bucket();
+            let uses_socket = !sockets.is_empty() && !backend.store.kind().is_bucket();
             let mirrors = writes && !uses_socket && collector.evictor.is_enabled();
             let answering = serve_mailbox(dispatcher.clone(), interval, mirrors);
             let drain = dispatcher.drain.clone();
@@ -172,6 +177,14 @@ impl Jobs {
             scheduler.clone().run(Compaction::new(&content)),
         );
         tasks.spawn_graceful(
+            IntentSearch::NAME,
+            scheduler.clone().run(IntentSearch(Arc::clone(&content))),
+        );
+        let settling = Arc::clone(&content);
+        tasks.spawn("interrupted changes", async move {
+            settling.interrupted_changes().keep_settling().await;
+        });
+        tasks.spawn_graceful(
             "history cleanup",
             scheduler.clone().run(HistorySweep(Arc::clone(&content))),
         );
@@ -179,6 +192,9 @@ impl Jobs {
             "search for missing tags",
             scheduler.clone().run(MissingTagSearch::new(&content)),
         );
+        if let Some(job) = NamespaceUsage::new(backend, metrics.namespaces()) {
+            tasks.spawn_graceful(NamespaceUsage::NAME, scheduler.clone().run(job));
+        }
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();
@@ -193,7 +209,10 @@ impl Jobs {
 
 /// A server that starts without a quorum, or without its storage, may write only when it has joined and claimed it.
 fn may_write(backend: &Backend) -> bool {
-    backend.lease.is_held() && !backend.store.health().is_start_postponed()
+    !matches!(
+        backend.storage.writes(),
+        Writes::Unclaimed | Writes::NoLease | Writes::SwitchedOff
+    )
 }
 
 /// Brings the storage's records up to date for this server.
@@ -201,6 +220,12 @@ async fn update_storage(dispatcher: &Dispatcher) {
     let migration = Box::pin(timeout(MIGRATED_WITHIN, dispatcher.backend().migrate()));
     let (_or_left_to_a_collection, ()) =
         tokio::join!(migration, dispatcher.retention.record_copy());
+
+    // In a cluster, that is the leader's work.
+    if dispatcher.backend().lease.is_single_registry() {
+        let completing = dispatcher.repairer.content.interrupted_changes().complete();
+        let _or_left_to_the_job = timeout(MIGRATED_WITHIN, Box::pin(completing)).await;
+    }
 }
 
 async fn update_storage_after_joining(dispatcher: Dispatcher) {
@@ -216,7 +241,7 @@ async fn update_storage_after_joining(dispatcher: Dispatcher) {
 /// Saves the times of pulls, and counts the space of quotas.
 async fn account(content: Arc<Content>, metrics: Metrics, served: CancellationToken) {
     let metrics = metrics.retention();
-    let counting = content.quotas.keep_counting(&metrics);
+    let counting = content.quotas.keep_counting(&content.backend, &metrics);
     tokio::join!(
         content.pulls.keep_saving(&served),
         served.run_until_cancelled(counting)

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
-use roadstead_content::{Backend, Journal, mirror_scope};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, StopReason, Turn};
+use roadstead_content::Backend;
+use roadstead_journal::Journal;
+use roadstead_repository::mirror_scope;
 use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_util::Worker;
@@ -47,7 +49,7 @@ impl Verification {
     pub(crate) async fn follow_damage(self) {
         let records = &self.backend.health().damage;
         let metrics = &self.metrics;
-        let is_bucket = self.backend.is_on_bucket();
+        let is_bucket = self.backend.store.kind().is_bucket();
         let worker = Worker::new(
             "damage records",
             "could not read which content is damaged; trying again",
@@ -104,6 +106,7 @@ impl Verification {
 
 impl Job for Verification {
     const NAME: &str = "verification";
+    const NEEDS: Needs = Needs::Nothing;
 
     /// A stopped verification saves its position, and the next leader continues there.
     fn schedule(&self) -> Schedule {

@@ -17,13 +17,13 @@ impl ChangeListener for LastKnownState {
             match change {
                 ContentChange::BlobLinked(name, digest) => self.linked_blob(name, digest),
                 ContentChange::RemovalsEnded => self.save().await,
-                ContentChange::Tags(update, changes) => {
-                    self.pinned.announce(update.name);
+                ContentChange::Tags(context, changes) => {
+                    self.pinned.announce(&context.repository);
                     // A node asks the metadata service for the moves that its file lacks.
                     if !self.is_node() {
                         let written = changes.iter().filter(|it| it.new.is_some());
                         let tags: Vec<Tag> = written.filter_map(LinkChange::tag).collect();
-                        self.save_moves(update.name, &tags).await;
+                        self.save_moves(&context.repository, &tags).await;
                     }
                 }
             }

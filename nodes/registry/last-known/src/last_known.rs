@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use roadstead_content::{Content, FoundBlob, Page, ReferrersQuery, StoredManifest};
+use roadstead_content::{Content, FoundBlob, ReferrersQuery, StoredManifest};
+use roadstead_images::Page;
 use roadstead_oci::{Descriptor, Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::Supervisor;
@@ -36,7 +37,7 @@ impl LastKnown {
         listings: StartListings,
     ) -> Self {
         let backend = &content.backend;
-        if !backend.store.health().has_breaker() {
+        if !backend.store.kind().is_bucket() {
             return Self::default();
         }
         // It learns of no deletion.

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::{join_all, ready};
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryNames};
+use roadstead_content::RegistryError;
 use roadstead_disk_cache::FillError;
+use roadstead_images::RepositoryNames;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::walk::side_by_side;

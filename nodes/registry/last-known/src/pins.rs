@@ -1,6 +1,6 @@
 //! The repositories that are pinned, and those of them that have changed.
 
-use roadstead_content::RepositoryFilter;
+use roadstead_images::RepositoryFilter;
 use roadstead_oci::{GlobKind, Globs, Name};
 use tokio::sync::Notify;
 

@@ -5,91 +5,19 @@ mod images;
 mod prefetch;
 mod refresh;
 
+use std::convert::Infallible;
+
+use futures::FutureExt as _;
+use roadstead_commands::{
+    ImageName, ImageOutcome, ImageResult, MirrorCommand, MirrorReply, MirrorSpaceStatus,
+    WantedPlatform,
+};
 use roadstead_content::{Backend, RegistryError};
-use roadstead_oci::Digest;
-use serde::{Deserialize, Serialize};
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, OutputSection, run_side_by_side};
 
 use crate::error::OperatorError;
-use crate::eviction::requested::CachedImage;
-use crate::eviction::{Evictor, MirrorSpaceStatus};
-use crate::image_name::ImageName;
-use crate::platform::WantedPlatform;
+use crate::eviction::Evictor;
 use crate::pull::{MirroredRepository, Mirrors, RepositoryRoute};
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "command", rename_all = "snake_case")]
-pub enum MirrorCommand {
-    /// The space of each mirror.
-    Status,
-    /// The cached images: all, those of a repository, or one.
-    List {
-        image: Option<ImageName>,
-    },
-    /// Compares tags with the upstream registry now.
-    Refresh {
-        images: Vec<ImageName>,
-    },
-    /// Downloads images with their layers.
-    Prefetch {
-        images: Vec<ImageName>,
-        /// Of an index. Empty: the platform of the registry.
-        platforms: Vec<WantedPlatform>,
-    },
-    Pin {
-        images: Vec<ImageName>,
-    },
-    Unpin {
-        images: Vec<ImageName>,
-    },
-    Evict {
-        images: Vec<ImageName>,
-    },
-    /// Hands content over to its mirror that it is not known to have fetched.
-    Adopt {
-        images: Vec<ImageName>,
-    },
-    AdoptAll,
-}
-
-/// A part of the response to a command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "reply", rename_all = "snake_case")]
-pub enum MirrorReply {
-    Mirror(MirrorSpaceStatus),
-    Cached(CachedImage),
-    /// The command works on this image, which may take long.
-    Progress {
-        image: ImageName,
-        text: String,
-    },
-    Result(ImageResult),
-}
-
-/// The outcome of a command for an image.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImageResult {
-    pub image: ImageName,
-    pub outcome: ImageOutcome,
-    /// A sentence for people.
-    pub text: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub digest: Option<Digest>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ImageOutcome {
-    Unchanged,
-    Updated,
-    Prefetched,
-    Pinned,
-    Unpinned,
-    Evicted,
-    Adopted,
-    Failed,
-}
 
 /// What a command does to each of its images.
 enum Action {
@@ -157,20 +85,33 @@ impl MirrorAdmin {
             MirrorCommand::Adopt { images } => (images, Action::Adopt),
             MirrorCommand::AdoptAll => (self.unmanaged_repositories().await?, Action::Adopt),
         };
-        for image in images {
-            let result = match &action {
-                Action::Refresh => self.refresh(&image).await,
-                Action::Prefetch(platforms) => self.prefetch(&image, platforms, replies).await,
-                Action::Pin => self.pin(&image).await,
-                Action::Unpin => self.unpin(&image).await,
-                Action::Evict => self.evict(&image).await,
-                Action::Adopt => self.adopt(&image).await,
-            };
-            let result =
-                result.unwrap_or_else(|it| done(image, ImageOutcome::Failed, &it.to_string()));
-            replies(MirrorReply::Result(result));
-        }
+
+        // An eviction or an adoption decides by what the one before has left in the repository.
+        let at_once = match action {
+            Action::Evict | Action::Adopt => 1,
+            Action::Refresh | Action::Prefetch(_) | Action::Pin | Action::Unpin => ITEMS_AT_ONCE,
+        };
+        let output = OrderedOutput::new(replies);
+        let works = images.into_iter().map(|image| {
+            self.act(&action, image, output.section())
+                .map(Ok::<_, Infallible>)
+        });
+        let Ok(_ended) = run_side_by_side(at_once, works).boxed().await;
         Ok(())
+    }
+
+    async fn act(&self, action: &Action, image: ImageName, output: OutputSection<'_, MirrorReply>) {
+        let replies = &|reply| output.print(reply);
+        let result = match action {
+            Action::Refresh => self.refresh(&image).await,
+            Action::Prefetch(platforms) => self.prefetch(&image, platforms, replies).await,
+            Action::Pin => self.pin(&image).await,
+            Action::Unpin => self.unpin(&image).await,
+            Action::Evict => self.evict(&image).await,
+            Action::Adopt => self.adopt(&image).await,
+        };
+        let result = result.unwrap_or_else(|it| done(image, ImageOutcome::Failed, &it.to_string()));
+        replies(MirrorReply::Result(result));
     }
 
     /// The repository that an operator names, and the name of the image in this registry.

@@ -28,16 +28,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use roadstead_commands::MirrorSpaceStatus;
 use roadstead_config::{Config, DriverKind};
-use roadstead_content::{BlobObserver, Content, PullRecorder, mirror_scope};
+use roadstead_content::{BlobObserver, Content};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_repository::{MirrorScope, PullFormat};
+use roadstead_pulls::PullRecorder;
+use roadstead_repository::{MirrorScope, PullFormat, mirror_scope};
 use roadstead_util::Clock;
 use tokio_util::sync::CancellationToken;
 
 use mirror_cache::MirrorCache;
-pub use mirror_cache::MirrorSpaceStatus;
 pub(crate) use plan::CachedAmount;
 pub use shared_space::read_mirror_space;
 use space::SpareRoom;

@@ -6,7 +6,6 @@
 mod admin;
 mod error;
 mod eviction;
-mod image_name;
 mod platform;
 mod pull;
 mod remote_walk;
@@ -14,20 +13,15 @@ mod stored_images;
 mod traffic;
 mod waiting;
 
-pub use admin::{ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply};
+pub use admin::MirrorAdmin;
 pub use error::{MirrorError, OperatorError};
 pub use eviction::pass::EvictionPass;
-pub use eviction::requested::CachedImage;
 pub use eviction::schedule::EvictionSchedule;
-pub use eviction::unmanaged::{UnmanagedRepository, read_unmanaged};
-pub use eviction::{Evictor, MirrorSpaceStatus, evicted_data, read_mirror_space};
-pub use image_name::{ImageName, ImageNameError};
-pub use platform::{PlatformError, WantedPlatform};
+pub use eviction::unmanaged::read_unmanaged;
+pub use eviction::{Evictor, evicted_data, read_mirror_space};
 pub use pull::{
-    BlobSource, DownloadEvent, Downloads, MirroredRepository, Mirrors, RemoteBlobs,
-    RepositoryRoute, RequestedContent, Upstreams, merged_referrers,
+    BlobSource, DownloadEvent, Downloads, FETCHED_MANIFEST, MirroredRepository, Mirrors,
+    RemoteBlobs, RepositoryRoute, RequestedContent, Upstreams, merged_referrers,
 };
 pub use remote_walk::{ImageTooLarge, RemoteWalk, WalkStep};
 pub use roadstead_upstream::{PullError, basic_login, docker_login};
-pub use traffic::MirrorTraffic;
-pub use waiting::WaitingImage;

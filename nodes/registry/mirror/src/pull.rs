@@ -36,7 +36,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::{Config, MirrorSettings};
-use roadstead_content::{Content, MemoryBudget, Missing};
+use roadstead_content::Content;
+use roadstead_images::{MemoryBudget, Missing};
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
@@ -60,6 +61,7 @@ use former_logins::FormerLogins;
 pub(crate) use image_walk::{ImageWalk, Platforms};
 use lists::TagLists;
 pub use lists::merged_referrers;
+pub use manifests::FETCHED_MANIFEST;
 use manifests::ManifestPulls;
 use public_repositories::PublicRepositories;
 pub use public_repositories::RequestedContent;

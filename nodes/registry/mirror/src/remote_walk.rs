@@ -1,12 +1,11 @@
-//! The walk through an image of another registry, for mirrors, `prefetch` and replication: first its manifests, then its
-//! blobs. The other registry decides the shape of the image, so the walk bounds the work.
+//! The walk through the manifests of an image of another registry, for mirrors, `prefetch` and replication.
+//! The other registry decides the shape of the image, so the walk bounds the work.
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
 use roadstead_util::walk_children_first;
 
 /// A manifest that the walk has read.
@@ -27,7 +26,6 @@ pub struct ImageTooLarge(pub RemoteWalk);
 pub struct RemoteWalk {
     pub most_manifests: usize,
     pub most_held: usize,
-    pub blobs_at_once: usize,
 }
 
 impl RemoteWalk {
@@ -62,26 +60,5 @@ impl RemoteWalk {
 
         let found = walk_children_first(root, bounded).await?;
         Ok(found.into_iter().flatten().collect())
-    }
-
-    /// Stores blobs side by side. `ended` gets the result of each, and stops the others by an error.
-    pub async fn blobs<'a, B, T, E>(
-        self,
-        mut blobs: Vec<B>,
-        store: impl Fn(B) -> BoxFuture<'a, T>,
-        mut ended: impl FnMut(T) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let mut running = FuturesUnordered::new();
-        loop {
-            while running.len() < self.blobs_at_once
-                && let Some(blob) = blobs.pop()
-            {
-                running.push(store(blob));
-            }
-            match running.next().await {
-                Some(result) => ended(result)?,
-                None => return Ok(()),
-            }
-        }
     }
 }

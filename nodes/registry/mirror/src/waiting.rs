@@ -10,14 +10,13 @@
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
+use roadstead_commands::{ImageName, WaitingImage};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Reference};
 use roadstead_repository::walk::side_by_side;
 use roadstead_storage_driver::layout::own::MIRROR_WAITING;
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 use serde::{Deserialize, Serialize};
-
-use crate::image_name::ImageName;
 
 /// The largest record that is read, in bytes.
 const FILE_LIMIT: usize = 4096;
@@ -45,13 +44,6 @@ pub(crate) struct WaitRecord {
 pub(crate) struct Sighting {
     pub(crate) digest: Digest,
     pub(crate) since: Timestamp,
-}
-
-/// The image that a cached tag gets when the mirror's `delay` is over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WaitingImage {
-    pub digest: Digest,
-    pub seconds_left: u64,
 }
 
 impl WaitRecord {

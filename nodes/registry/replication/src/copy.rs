@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_content::{Cause, Content, Origin, RegistryError};
+use roadstead_journal::Recording;
 use roadstead_mirror::Downloads;
 use roadstead_oci::{Child, Digest, Manifest};
 use roadstead_upstream::PullError;
@@ -101,6 +102,14 @@ impl Copier {
         let mut origin = Origin::of(cause).quiet_if(self.is_quiet);
         origin.actor.request.user_agent = USER_AGENT.into();
         origin.actor.peer = Some(peer.to_owned());
+        origin.reporting.is_local = true;
+
+        if cause == Cause::Replica {
+            // Until replication has read its link back, a client's change of that link counts as a conflict.
+            origin.reporting.recording = Recording::Background;
+        } else {
+            origin.ends_removals = true;
+        }
         origin
     }
 

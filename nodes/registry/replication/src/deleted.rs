@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use roadstead_content::{Backend, Batch, Journal, PendingAction, changes_in};
+use roadstead_content::Backend;
+use roadstead_journal::{Batch, Journal, PendingAction, changes_in};
 use roadstead_oci::{Name, Reference, Tag};
 use roadstead_repository::{CollectError, ImageNote};
 use roadstead_storage_driver::StoreError;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_content::{Activity, ActivityWatch};
+use roadstead_journal::{Activity, ActivityWatch};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{ManifestKey, ManifestUse};
@@ -219,8 +219,9 @@ impl Peer {
 
         // Apply this site's `inuse` to pulls by digest, since the peer may have a shorter one, or none. A pull long after the
         // end of the pin was a pull by tag, and does not extend it.
+        let in_use = self.in_use();
         for FeedChange { used, .. } in &mut page.changes {
-            let extended = |time: Option<Timestamp>| time.map(|time| time.plus(self.in_use));
+            let extended = |time: Option<Timestamp>| time.map(|time| time.plus(in_use));
             if extended(used.pinned_until) >= used.pulled {
                 used.pinned_until = used.pinned_until.max(extended(used.pulled));
             }
@@ -296,15 +297,13 @@ impl Replication {
         let state = &record.state;
         let used = record.used;
 
-        let period = self
-            .retention
-            .as_ref()
-            .and_then(|retention| retention.pull_period(name, tag));
+        let rules = self.retention.get();
+        let period = Option::as_ref(&rules).and_then(|rules| rules.pull_period(name, tag));
         let after_pull = used.pulled.zip(period).map(|(at, period)| at.plus(period));
 
         let is_restored =
             record.pushed.is_some() && record.peer.is_none() && !state.change.is_found;
-        let stay = restoration_stay(&self.content.backend.config);
+        let stay = restoration_stay(&self.content.backend.policy.get());
         let after_restore = is_restored.then(|| Timestamp(state.time).plus(stay));
 
         let until = after_pull.max(used.marked_until).max(after_restore)?;

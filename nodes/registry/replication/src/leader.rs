@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{ActivityWatch, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_journal::ActivityWatch;
 use roadstead_metadata_client::Unavailable;
 use roadstead_util::{Backoff, Worker};
 use tokio::task::JoinSet;

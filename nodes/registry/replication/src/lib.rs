@@ -28,7 +28,7 @@ pub mod version;
 mod wanted;
 mod writer;
 
-pub use commands::{Request, RequestError, RequestOutcome, RequestQueue};
+pub use commands::{RequestError, RequestQueue};
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
 pub use feed::{FeedPage, PATH as FEED_PATH, restoration_stay};
 pub use inspect::{

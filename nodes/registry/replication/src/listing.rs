@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use roadstead_content::ManifestReader;
+use roadstead_images::ManifestReader;
 use roadstead_oci::{Descriptor, Digest, Manifest, MediaType, Name, Reference, Tag};
 use roadstead_storage_driver::{Driver, layout};
 use roadstead_tag_rules::subject_of;

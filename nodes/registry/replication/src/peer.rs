@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use roadstead_config::{Config, MirrorSettings, PeerSettings, ReplicationSettings};
 use roadstead_oci::{Digest, Name};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry, within};
+use roadstead_util::Live;
 use roadstead_util::LogContext;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -68,8 +69,8 @@ pub struct Peer {
     pub(crate) own_site: String,
     /// Its `maxrecords`.
     pub(crate) max_records: usize,
-    /// The time for which it keeps an image after a pull by digest at the peer.
-    pub(crate) in_use: Duration,
+    /// Its configuration in force.
+    config: Live<Config>,
     /// Not limited by `bandwidth`.
     pub registry: UpstreamRegistry,
     /// For the blobs of background copies, if there is a `bandwidth`.
@@ -98,17 +99,29 @@ pub struct PeerRepository {
 impl Peer {
     /// The configured peers. Sends no request, but reads their files of CA certificates. Blocks.
     pub fn all(config: &Config) -> Result<Vec<Arc<Self>>, InvalidPeer> {
+        Self::following(&Live::new(config.clone()))
+    }
+
+    /// The time for which this site keeps an image after a pull by digest at the peer.
+    pub(crate) fn in_use(&self) -> Duration {
+        let config = self.config.get();
+        config.retention.as_ref().map_or(STAY, |it| it.in_use)
+    }
+
+    /// As [`all`](Self::all), for a server, whose policy may change.
+    pub fn following(live: &Live<Config>) -> Result<Vec<Arc<Self>>, InvalidPeer> {
+        let config = live.get();
         let Some(section) = &config.replication else {
             return Ok(Vec::new());
         };
-        let new = |settings| Self::new(settings, section, config).map(Arc::new);
+        let new = |settings| Self::new(settings, section, live).map(Arc::new);
         section.peers.iter().map(new).collect()
     }
 
     fn new(
         settings: &PeerSettings,
         section: &ReplicationSettings,
-        config: &Config,
+        config: &Live<Config>,
     ) -> Result<Self, InvalidPeer> {
         let client = |bandwidth| {
             let remote = MirrorSettings {
@@ -124,8 +137,8 @@ impl Peer {
         Ok(Self {
             name: settings.name.clone(),
             settings: settings.clone(),
-            rules: PullRules::new(settings, &config.mirrors),
-            in_use: config.retention.as_ref().map_or(STAY, |it| it.in_use),
+            rules: PullRules::new(settings, &config.get().mirrors),
+            config: config.clone(),
             own_site: section.site.clone(),
             max_records: section.max_records,
             registry: client(None)?,

@@ -14,9 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use roadstead_content::{
-    Content, FoundBlob, MemoryBudget, Page, ReferrersQuery, RegistryError, SMALL, StoredManifest,
-};
+use roadstead_content::{Content, FoundBlob, ReferrersQuery, RegistryError, StoredManifest};
+use roadstead_images::{MemoryBudget, Page, SMALL};
 use roadstead_mirror::merged_referrers;
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, Name, Reference, Tag};
 use roadstead_storage_driver::layout::{self, own::DELETED_BLOBS};

@@ -5,11 +5,14 @@ mod catch_up;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use roadstead_config::Config;
 use roadstead_config::ReplicationSettings;
-use roadstead_content::{ActivityWatch, Content, Journal, RegistryError};
+use roadstead_content::{Content, RegistryError};
+use roadstead_journal::{ActivityWatch, Journal};
 use roadstead_oci::{Digest, Name};
 use roadstead_tag_rules::RetentionRules;
 use roadstead_tokens::AccessTokenCache;
+use roadstead_util::Derived;
 
 use crate::commands::RequestQueue;
 use crate::copy::Copier;
@@ -33,7 +36,7 @@ pub struct Replication {
     pub(crate) peers: Vec<Arc<Peer>>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) status: Arc<StatusBoard>,
-    pub(crate) retention: Option<RetentionRules>,
+    pub(crate) retention: Derived<Config, Option<RetentionRules>>,
     /// Is not due while an idle feed knows that no change is pending.
     pub(crate) feed_watch: Mutex<ActivityWatch>,
     catch_up: CatchUp,
@@ -65,11 +68,10 @@ impl Replication {
             read_through: ReadThrough::new(peers.clone(), copier.clone(), deletions, Some(view)),
             status,
             tokens: tokens.clone(),
-            retention: backend
-                .config
-                .retention
-                .as_ref()
-                .map(|it| RetentionRules::new(&it.rules)),
+            retention: backend.policy.derive(|config| {
+                let settings = config.retention.as_ref()?;
+                Some(RetentionRules::new(&settings.rules))
+            }),
             content: Arc::clone(content),
             settings,
             commands: RequestQueue::new(),

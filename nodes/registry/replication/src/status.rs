@@ -430,9 +430,10 @@ impl StatusBoard {
     /// Whether the last write is recent, and differs from `status` only in the times that advance at an idle site.
     fn is_written_recently(&self, status: &SiteStatus, now: Timestamp) -> bool {
         let written = self.written.lock();
-        let interval = match self.store.name() {
-            "filesystem" => SAVE_INTERVAL,
-            _ => BUCKET_SAVE_INTERVAL,
+        let interval = if self.store.kind().is_directory() {
+            SAVE_INTERVAL
+        } else {
+            BUCKET_SAVE_INTERVAL
         };
         let is_recent = |at: Timestamp| (at..at.plus(interval)).contains(&now);
 

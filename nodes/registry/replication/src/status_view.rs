@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_cache::Dropped;
-use roadstead_content::{ActivityWatch, Backend};
+use roadstead_content::Backend;
+use roadstead_journal::ActivityWatch;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Name, Tag};
 use roadstead_storage_driver::Driver;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_config::RetentionSettings;
-use roadstead_content::{Backend, RegistryError, hold_periods};
+use roadstead_content::{Backend, RegistryError};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::Digest;
 use roadstead_repository::{ImageNote, NoteKind, store_time};
@@ -246,7 +246,7 @@ impl Step<'_> {
         state: &State,
         time: Timestamp,
     ) -> Timestamp {
-        let config = &self.writer.backend().config;
+        let config = self.writer.backend().policy.get();
         let undo = config
             .retention
             .as_ref()
@@ -325,7 +325,7 @@ fn report_losers(site: &Replication) {
         });
     }
     // The period may have changed since a conflict was saved.
-    if let Some(undo) = hold_periods(&site.content.backend.config).undo.duration() {
+    if let Some(undo) = site.content.backend.hold_periods().undo.duration() {
         for peer in &site.peers {
             site.status.update(&peer.name, |status| {
                 for it in &mut status.conflicts {

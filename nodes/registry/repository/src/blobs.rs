@@ -1,7 +1,10 @@
 //! Listing the stored blobs.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, ScannedFile, StorePath, layout};
+use roadstead_storage_driver::{
+    Driver, Intercepted, ListedTree, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath,
+    layout,
+};
 
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
@@ -14,6 +17,12 @@ pub struct BlobDirectory {
 }
 
 impl BlobDirectory {
+    /// The store for a task that lists all blobs. If one page of a bucket has them all, that saves a request for each directory.
+    pub async fn listed_together(store: &dyn Driver) -> Result<impl Driver, StoreError> {
+        let tree = ListedTree::read_if_small(store, &layout::blobs()).await?;
+        Ok(Intercepted::around(store, tree))
+    }
+
     /// All of them, in the order of their digests.
     pub async fn all(store: &dyn Driver) -> Result<Vec<Self>, CollectError> {
         let mut shards = Vec::new();
@@ -46,12 +55,23 @@ impl BlobDirectory {
         Ok(entries.into_iter().filter_map(named).collect())
     }
 
-    /// The blobs that requests find, with their sizes, sorted.
-    pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
+    /// The blobs that requests find, with their files, sorted.
+    pub async fn files(
+        &self,
+        store: &dyn Driver,
+    ) -> Result<Vec<(Digest, ScannedFile)>, CollectError> {
         let entries = self.entries(store).await?.into_iter();
         let own = entries.filter(|(digest, _)| digest.hex().get(..2) == Some(self.path.name()));
-        let mut blobs: Vec<_> = own.filter_map(|it| Some((it.0, it.1?.size))).collect();
-        blobs.sort_unstable();
-        Ok(blobs)
+        let mut files: Vec<_> = own
+            .filter_map(|(digest, file)| Some((digest, file?)))
+            .collect();
+        files.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        Ok(files)
+    }
+
+    /// The same with their sizes.
+    pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
+        let files = self.files(store).await?.into_iter();
+        Ok(files.map(|(digest, file)| (digest, file.size)).collect())
     }
 }

@@ -1,13 +1,17 @@
 //! The periods for which pulls and the undo keep images. Only a period that the operator has written shortens a stored end.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
+use roadstead_tag_rules::InUseRules;
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct HoldPeriods {
     /// `retention.inuse`
     pub in_use: HoldPeriod,
+    /// The rules that shorten it.
+    pub in_use_rules: Arc<InUseRules>,
     /// `retention.undo`
     pub undo: HoldPeriod,
     /// `history.undo`

@@ -25,6 +25,8 @@ mod records;
 mod references;
 mod refusal;
 mod revisions;
+mod settings;
+pub mod small_files;
 mod store_clock;
 mod store_copy;
 mod stored;
@@ -63,6 +65,7 @@ pub use revisions::{
     has_at_least, last_change, layer_digests, list_revisions, read_revisions, revision_times,
     revisions_like,
 };
+pub use settings::{hold_periods, mirror_scope};
 pub use store_clock::store_time;
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;

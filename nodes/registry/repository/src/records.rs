@@ -2,11 +2,13 @@
 
 mod dating;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Tag};
 use roadstead_storage_driver::Driver;
+use roadstead_tag_rules::InUseRules;
 use roadstead_util::system_clock;
 use tokio::time::Instant;
 
@@ -26,9 +28,10 @@ use crate::view::RepositoryView;
 pub struct HoldRecords {
     pub undo: UndoPeriods,
     pub pulls: PullTimes,
+    in_use_rules: Arc<InUseRules>,
     copy: StoreCopy,
     pub now: Timestamp,
-    /// The time by which this machine's clock, and so that of the journal's entries, is ahead of the store's.
+    /// The time by which this machine's clock is ahead of the store's.
     clock_ahead: Duration,
 }
 
@@ -51,6 +54,8 @@ pub struct JournalFacts {
     pub replaced: Vec<RecordedTag>,
     /// The storage refuses writes, so it may have refused the entries of deletions.
     pub may_lack_deletions: bool,
+    /// The time by which this machine's clock is ahead of the cluster's, which dates the entries.
+    pub own_clock_ahead: Duration,
     pub notes: Vec<ImageNote>,
 }
 
@@ -67,6 +72,7 @@ impl JournalFacts {
 pub struct RecordedEvent {
     pub digest: Digest,
     pub event: ImageEvent,
+    pub tag: Option<Tag>,
     pub at: Timestamp,
     /// `history.undo` at that time. `None` if retention has removed the tag, since its note has the period.
     pub undo: Option<Duration>,
@@ -84,7 +90,7 @@ impl HoldRecords {
     /// Reads all but the pulls.
     pub async fn without_pulls(
         store: &dyn Driver,
-        periods: HoldPeriods,
+        periods: &HoldPeriods,
     ) -> Result<Self, CollectError> {
         Ok(Self {
             undo: UndoPeriods::read(store, periods).await?,
@@ -93,7 +99,7 @@ impl HoldRecords {
         })
     }
 
-    pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
+    pub async fn read(store: &dyn Driver, periods: &HoldPeriods) -> Result<Self, CollectError> {
         let mut records = Self {
             undo: UndoPeriods::read(store, periods).await?,
             ..Self::default()
@@ -106,9 +112,10 @@ impl HoldRecords {
     pub async fn read_pulls(
         &mut self,
         store: &dyn Driver,
-        periods: HoldPeriods,
+        periods: &HoldPeriods,
     ) -> Result<(), CollectError> {
         self.pulls = PullTimes::load(store, periods.in_use).await?;
+        self.in_use_rules = Arc::clone(&periods.in_use_rules);
         self.copy = StoreCopy::find(store).await?;
 
         // Otherwise a pull that was saved meanwhile would seem to come from the future.
@@ -120,7 +127,7 @@ impl HoldRecords {
     }
 
     /// Adds pulls by digest that are not in the store. If the period is unknown, they keep their manifests for a day.
-    pub fn add_unsaved_uses(&mut self, uses: &[UnsavedUse], periods: HoldPeriods) {
+    pub fn add_unsaved_uses(&mut self, uses: &[UnsavedUse], periods: &HoldPeriods) {
         let period = match self.pulls.period() {
             Duration::ZERO => periods
                 .in_use

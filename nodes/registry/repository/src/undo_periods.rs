@@ -62,7 +62,9 @@ impl UndoPeriod {
 }
 
 impl UndoPeriods {
-    pub async fn read(store: &dyn Driver, mut periods: HoldPeriods) -> Result<Self, StoreError> {
+    pub async fn read(store: &dyn Driver, periods: &HoldPeriods) -> Result<Self, StoreError> {
+        let mut periods = periods.clone();
+
         // Without `retention`, a written `history.undo` also decides for the tags that replication has replaced. That is safe
         // only if the storage has never had that section: its notes look the same, and may have a longer period.
         if let (HoldPeriod::AtLeast(_), HoldPeriod::Written(_)) = (periods.undo, periods.history)
@@ -85,7 +87,7 @@ impl UndoPeriods {
     }
 
     /// Stores the written periods of a starting server.
-    pub async fn record_start(store: &dyn Driver, periods: HoldPeriods) -> Result<(), StoreError> {
+    pub async fn record_start(store: &dyn Driver, periods: &HoldPeriods) -> Result<(), StoreError> {
         if ![periods.history, periods.undo]
             .iter()
             .any(|period| matches!(period, HoldPeriod::Written(_)))
@@ -143,7 +145,7 @@ mod tests {
             .await
             .unwrap();
 
-        let undo = UndoPeriods::read(store, HoldPeriods::default())
+        let undo = UndoPeriods::read(store, &HoldPeriods::default())
             .await
             .unwrap()
             .history;

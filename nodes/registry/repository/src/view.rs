@@ -91,6 +91,8 @@ pub struct Roots {
     pub(crate) deleted_indexes: Vec<DeletedIndex>,
     /// The last push, loss of a tag or deletion of each manifest, if the journal has one.
     pub last_changes: HashMap<DigestId, Timestamp>,
+    /// The manifests that have lost a tag, by the journal.
+    pub formerly_tagged: HashSet<DigestId>,
     /// Notes that the journal does not have yet. Their undo begins once a collection stores them.
     pub missing_tags: Vec<ImageNote>,
     /// A tag that is noted as missing has its image again.

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::time::SystemTime;
 
-use roadstead_content::{JournalEntry, UntaggedImage};
+use roadstead_images::UntaggedImage;
+use roadstead_journal::JournalEntry;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 

@@ -9,7 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use serde_json::json;
 
-use crate::state::{identity, immutable_identity};
+use crate::identity::{identity, immutable_identity};
 
 /// Hex digits for a setting.
 const DIGITS: usize = 16;

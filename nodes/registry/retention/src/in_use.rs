@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 
+use futures::FutureExt as _;
 use roadstead_admin::{ImageReference, RetentionReply};
 use roadstead_content::RegistryError;
 use roadstead_oci::Name;
 use roadstead_repository::ManifestKey;
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 use crate::Retention;
 use crate::planner::TagToRemove;
@@ -24,15 +26,16 @@ impl Retention {
                 "retention.inuse is 0, so a mark would end at once",
             ));
         }
-        let (mut keys, mut marked) = (Vec::new(), self.marked.lock().await);
-        for image in images {
-            let name = &image.repository;
-            match self.content.manifests.find(name, &image.reference).await {
-                Ok(found) => keys.push(ManifestKey::of(name, &found.digest)),
-                Err(RegistryError::ManifestUnknown { .. }) => {
-                    print(RetentionReply::UnknownImage(image.clone()));
-                }
-                Err(error) => return Err(error),
+
+        let mut marked = self.marked.write().await;
+        let lookups = images.iter().map(|image| self.key_of(image));
+        let found = run_side_by_side(ITEMS_AT_ONCE, lookups).boxed().await?;
+
+        let mut keys = Vec::new();
+        for (image, key) in images.iter().zip(found) {
+            match key {
+                Some(key) => keys.push(key),
+                None => print(RetentionReply::UnknownImage(image.clone())),
             }
         }
         self.content.pulls.save(&keys).await?;
@@ -47,6 +50,16 @@ impl Retention {
             ));
         }
         Ok(())
+    }
+
+    /// `None` for an unknown image.
+    async fn key_of(&self, image: &ImageReference) -> Result<Option<ManifestKey>, RegistryError> {
+        let name = &image.repository;
+        match self.content.manifests.find(name, &image.reference).await {
+            Ok(found) => Ok(Some(ManifestKey::of(name, &found.digest))),
+            Err(RegistryError::ManifestUnknown { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Leaves out the tags whose image, or a platform of it, was marked after the run had read the marks.

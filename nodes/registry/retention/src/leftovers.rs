@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
-use roadstead_content::{ImageReader, JournalListing, RegistryError, UntaggedImage};
+use roadstead_content::RegistryError;
+use roadstead_images::{ImageReader, UntaggedImage};
+use roadstead_journal::JournalListing;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{Hold, ImageNote, ManifestKey, NoteKind};
 use roadstead_storage_driver::{StorePath, layout};
@@ -109,9 +111,8 @@ impl Leftovers {
         let store = &*self.reader.store;
         let records = self.reader.records().await?;
 
-        let is_restorable = |note: &ImageNote| {
-            records.now < note.until && (note.is_deletion() || note.kind == NoteKind::MissingTag)
-        };
+        let is_restorable =
+            |note: &ImageNote| records.now < note.until && note.kind == NoteKind::MissingTag;
         let is_trace = |note: &ImageNote| {
             is_restorable(note)
                 || !note.released().is_empty()
@@ -126,6 +127,9 @@ impl Leftovers {
         traces
             .restorable
             .extend(self.reader.missing_images().await?);
+
+        let deleted = Box::pin(listing.deleted_within_undo(store, records)).await?;
+        traces.restorable.extend(deleted);
 
         for note in notes {
             if note.kind == NoteKind::DeletedIndex {
@@ -353,8 +357,11 @@ impl Leftovers {
 
         let mut decided = Vec::new();
         for image in images.untagged() {
-            let removal = if is_unused(&image) && !images.is_damaged && image.pushed.is_some() {
-                self.reason_to_remove(name, has_images, &image).await?
+            let has_lost_tag = images.has_lost_tag(&image.digest);
+            let is_removable = is_removable(&image, has_lost_tag);
+            let removal = if is_removable && !images.is_damaged && image.pushed.is_some() {
+                self.reason_to_remove(name, has_images, &image, has_lost_tag)
+                    .await?
             } else {
                 None
             };
@@ -377,10 +384,19 @@ impl Leftovers {
         name: &Name,
         has_images: bool,
         image: &UntaggedImage,
+        has_lost_tag: bool,
     ) -> Result<Option<String>, RegistryError> {
         if image.subjects.is_empty() {
-            let goes = self.settings.rules.removes_untagged(name) && !self.is_early(image.pushed);
-            return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
+            // The push of an image that has had a tag is over.
+            let is_pushed = has_lost_tag || !self.is_early(image.pushed);
+            let goes = self.settings.rules.removes_untagged(name) && is_pushed;
+            let reason = match image.state.hold {
+                Hold::Dated(date) if date.is_in_use() => {
+                    "untagged, and a rule has removeuntagged; it stays while it is in use, but leaves its quota"
+                }
+                _ => "untagged, and a rule has removeuntagged",
+            };
+            return Ok(goes.then(|| reason.to_owned()));
         }
 
         let mut reason = None;
@@ -401,11 +417,14 @@ impl Leftovers {
 }
 
 /// Whether the hold of an untagged image lets a run remove it.
-fn is_unused(image: &UntaggedImage) -> bool {
+fn is_removable(image: &UntaggedImage, has_lost_tag: bool) -> bool {
     match image.state.hold {
-        // An undo goes on after the removal, so that the image does not wait for another run when it ends.
+        // An undo goes on after the removal, so that the image does not wait for another run when it ends. So does
+        // the use of an overwritten image, as after the removal of a tag: otherwise one moving tag would fill a quota.
         Hold::Dated(date) => {
-            !date.is_in_use() && !image.state.is_released && image.subjects.is_empty()
+            (!date.is_in_use() || has_lost_tag)
+                && !image.state.is_released
+                && image.subjects.is_empty()
         }
         hold => hold == Hold::Unused,
     }

@@ -8,15 +8,15 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionSettings};
-use roadstead_content::{
-    History, ImageReader, Journal, ManifestReader, RegistryError, RepositoryFilter,
-    RepositoryNames, hold_periods, mirror_scope,
-};
+use roadstead_content::RegistryError;
+use roadstead_images::{ImageReader, ManifestReader, RepositoryFilter, RepositoryNames};
+use roadstead_journal::{History, Journal};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Name, NamePatterns, Tag};
 use roadstead_replication::{OriginalPush, Records};
 use roadstead_repository::{
-    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, read_tags, store_time,
+    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, hold_periods, mirror_scope,
+    read_tags, store_time,
 };
 use roadstead_storage_driver::{Driver, StorePath};
 use roadstead_tag_rules::{
@@ -42,6 +42,8 @@ pub struct RetentionPlanner {
     scope: Arc<RuledRepositories>,
     /// Walks skip the other repositories.
     is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
+    /// The same for a reader who must learn nothing of the others, not even their rules.
+    within: Option<NamePatterns>,
     leftovers: Arc<LeftoverSettings>,
     /// False while the store refuses pulls: then any image may have been pulled just now.
     pub(crate) knows_pulls: bool,
@@ -53,13 +55,19 @@ pub struct RetentionPlanner {
 struct RuledRepositories {
     rules: RetentionRules,
     settings: RetentionSettings,
-    config: Config,
+    config: Arc<Config>,
     mirrors: MirrorScope,
 }
 
 impl RepositoryFilter for RetentionPlanner {
     fn has(&self, name: &Name) -> bool {
-        self.has_rules_for(name) && (self.is_shown)(name)
+        let is_within = self.within.as_ref().is_none_or(|within| within.has(name));
+        is_within && self.has_rules_for(name) && (self.is_shown)(name)
+    }
+
+    fn may_have(&self, beginning: &str) -> bool {
+        let within = self.within.as_ref();
+        within.is_none_or(|within| within.may_have(beginning))
     }
 
     fn has_unreadable(&self) -> bool {
@@ -105,9 +113,6 @@ impl RepositoryDecisions {
 pub struct RepositoryWalk {
     planner: RetentionPlanner,
     names: RepositoryNames,
-    /// Decides about several repositories at once. A run that removes must not: its decisions would be old, and
-    /// a tag that they count on keeping could be gone by then.
-    pub(super) reads_ahead: bool,
     /// Also lists the untagged images that stay, which needs more reads.
     pub lists_kept: bool,
     ahead: VecDeque<RepositoryDecisions>,
@@ -164,7 +169,7 @@ impl RetentionPlanner {
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
             settings: settings.clone(),
-            config: config.clone(),
+            config: Arc::new(config.clone()),
             mirrors: mirror_scope(config),
         };
         let scope = Arc::new(scope);
@@ -176,6 +181,7 @@ impl RetentionPlanner {
             reader,
             scope,
             is_shown: Arc::new(|_| true),
+            within: None,
             knows_pulls: true,
             leftovers: Arc::new(LeftoverSettings::new(config)),
         })
@@ -188,6 +194,20 @@ impl RetentionPlanner {
             is_shown: Arc::new(is_shown),
             ..self.clone()
         }
+    }
+
+    /// A planner for the administrator of these repositories. `None` stands for all.
+    #[must_use]
+    pub fn within(self, within: Option<NamePatterns>) -> Self {
+        Self { within, ..self }
+    }
+
+    pub(crate) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.scope.config)
+    }
+
+    pub(crate) fn settings(&self) -> &RetentionSettings {
+        &self.scope.settings
     }
 
     /// Whether a rule names the repository.
@@ -227,7 +247,6 @@ impl RetentionPlanner {
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
-            reads_ahead: true,
             lists_kept: false,
             ahead: VecDeque::new(),
             leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
@@ -265,28 +284,38 @@ fn date_recorded(records: &Records, history: &History, images: &mut [TaggedImage
 impl RepositoryWalk {
     pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, RegistryError> {
         if self.ahead.is_empty() {
-            let (store, wanted) = (&*self.planner.store, &self.planner);
-            let names = if self.reads_ahead {
-                self.names.next_batch(store, wanted).await?
-            } else {
-                self.names.next(store, wanted).await?.map(|it| vec![it])
-            };
-            if self.pulls.read.elapsed() > PULLS_VALID {
-                self.pulls = KnownPulls::read(wanted).await?;
-            }
+            let names = self.next_names().await?;
             let decisions = names.into_iter().flatten().map(|it| self.decide_all(it));
             self.ahead = join_all(decisions).await.into();
         }
         let Some(decided) = self.ahead.pop_front() else {
             return Ok(None);
         };
-        self.unmatched.add(&decided.name, &decided.images);
+        self.add_matches(&decided);
         Ok(Some(decided))
     }
 
-    /// A sentence for each pattern that has matched nothing so far.
+    /// The next repositories, about which the caller decides at once: the pull times are recent now.
+    pub(crate) async fn next_names(&mut self) -> Result<Option<Vec<Name>>, RegistryError> {
+        let planner = &self.planner;
+        let names = self.names.next_batch(&*planner.store, planner).await?;
+        if self.pulls.read.elapsed() > PULLS_VALID {
+            self.pulls = KnownPulls::read(planner).await?;
+        }
+        Ok(names)
+    }
+
+    /// Records the patterns that have matched in this repository.
+    pub(crate) fn add_matches(&mut self, decided: &RepositoryDecisions) {
+        self.unmatched.add(&decided.name, &decided.images);
+    }
+
+    /// A sentence for each pattern that has matched nothing so far. A walk through a part of the registry cannot tell.
     pub fn unmatched_patterns(&self) -> Vec<String> {
-        self.unmatched.sentences()
+        match self.planner.within {
+            Some(_) => Vec::new(),
+            None => self.unmatched.sentences(),
+        }
     }
 
     pub(crate) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
@@ -345,7 +374,7 @@ impl RepositoryWalk {
     }
 
     /// Decides about the tags and the untagged images. A failure becomes a part of the result.
-    async fn decide_all(&self, name: Name) -> RepositoryDecisions {
+    pub(crate) async fn decide_all(&self, name: Name) -> RepositoryDecisions {
         let decided = async {
             let mut decided = self.decide(name.clone()).await?;
             decided.untagged = self.leftovers.untagged(&name, self.lists_kept).await?;

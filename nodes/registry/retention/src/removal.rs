@@ -6,9 +6,8 @@ use std::time::{Duration, SystemTime};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_admin::{RetentionReply, TagSelection};
-use roadstead_content::{
-    Cause, LinkChange, Origin, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
-};
+use roadstead_content::{Cause, LinkChange, Origin, RegistryError, TagEdit, TagEditor, TagUpdate};
+use roadstead_images::RepositoryImages;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::{ImageNote, NoteKind, store_time};
@@ -192,7 +191,8 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
         let tags = &self.content.tags;
-        let origin = Origin::of(Cause::Retention);
+        let mut origin = Origin::of(Cause::Retention);
+        origin.ends_removals = true;
 
         let mut update = TagUpdate::new(name, &origin);
         update.undo = notes;
@@ -217,7 +217,7 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         // A failure would leave the removal announced to other nodes.
-        let Ok(marked) = self.unless_interrupted(self.marked.lock()).await else {
+        let Ok(marked) = self.unless_interrupted(self.marked.read()).await else {
             return Ok(());
         };
 

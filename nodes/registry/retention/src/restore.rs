@@ -7,19 +7,19 @@ mod undo;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use futures::{StreamExt as _, stream};
+use futures::FutureExt as _;
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{
-    Cause, FormerManifests, ImageRestorer, JournalListing, Origin, RegistryError, hold_periods,
-};
+use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
+use roadstead_journal::JournalListing;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::{HoldRecords, ImageNote, NoteKind, store_time};
 use roadstead_storage_driver::{StorePath, layout};
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, run_side_by_side};
 
 use crate::restored::{Restoration, TAGS_IN_RECORD};
 use crate::run::{DigestOnly, RetentionOutput};
-use crate::{AT_ONCE, INTERRUPTED, Retention};
+use crate::{INTERRUPTED, Retention};
 use losses::Loss;
 
 /// The outcome of an attempt to restore an image.
@@ -74,7 +74,7 @@ impl Retention {
     async fn records(&self) -> Result<HoldRecords, RegistryError> {
         self.content.backend.journal.migrate_in_memory().await?;
 
-        let periods = hold_periods(self.config());
+        let periods = &self.content.backend.hold_periods();
         Ok(Box::pin(HoldRecords::without_pulls(self.store(), periods)).await?)
     }
 
@@ -95,9 +95,11 @@ impl Retention {
         let notes = self.running_undos().await?;
 
         // A later removal of a tag replaces the earlier one in the map.
+        let within = self.within.as_ref();
         let last_removals: BTreeMap<_, _> = notes
             .into_iter()
             .filter(|note| note.kind == NoteKind::Removal)
+            .filter(|note| within.is_none_or(|within| within.has(&note.repository)))
             .map(|note| ((note.repository.clone(), note.listed_tag()), note))
             .collect();
         let removals: Vec<ImageNote> = last_removals.into_values().collect();
@@ -153,18 +155,26 @@ impl Retention {
             ));
         }
 
-        let mut restored = 0;
-        for notes in removals.chunk_by(|one, next| one.repository == next.repository) {
+        let output = OrderedOutput::new(print);
+        let repositories = removals.chunk_by(|one, next| one.repository == next.repository);
+        let restorations = repositories.map(|notes| {
             let name = &notes[0].repository;
             let mut restorer =
                 ImageRestorer::new(&self.content.manifests, name, Origin::of(Cause::Restore));
-            restorer.origin.has_own_audit = true;
+            restorer.origin.reporting.has_own_audit = true;
             restorer.former = deleted.get(name);
 
             let images: Vec<Loss> = notes.iter().map(Loss::listed).collect();
-            let report = &|reply| print(self.report_tag(reply));
-            restored += self.restore_images(&restorer, &images, report).await?;
-        }
+            let section = output.section();
+            async move {
+                let report = &|reply| section.print(self.report_tag(reply));
+                self.restore_images(&restorer, &images, report).await
+            }
+        });
+        let counts = run_side_by_side(ITEMS_AT_ONCE, restorations)
+            .boxed()
+            .await?;
+        let restored: usize = counts.into_iter().sum();
 
         let failed = removals.len() - restored;
         print(RetentionReply::RestoreEnded(restored, failed));
@@ -204,7 +214,7 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
         let store = self.store();
-        let stay = roadstead_replication::restoration_stay(self.config());
+        let stay = roadstead_replication::restoration_stay(&self.config());
 
         let mut restored = 0;
         for batch in images.chunks(TAGS_IN_RECORD) {
@@ -216,15 +226,21 @@ impl Retention {
             }
 
             // An interruption begins no further image, but those that have begun are completed.
-            let attempts: Vec<_> = batch
+            let output = OrderedOutput::new(print);
+            let begun = batch
                 .iter()
-                .map(|image| self.restore_image(restorer, image))
-                .collect();
-            let mut outcomes = stream::iter(attempts)
-                .take_until(Box::pin(self.interrupted.cancelled()))
-                .buffered(AT_ONCE);
+                .take_while(|_| !self.interrupted.is_cancelled());
+            let attempts = begun.map(|image| {
+                let section = output.section();
+                async move {
+                    let outcome = self.restore_image(restorer, image).await;
+                    section.print(RetentionReply::Image(outcome.image.clone()));
+                    Ok::<_, RegistryError>(outcome)
+                }
+            });
+            let outcomes = run_side_by_side(ITEMS_AT_ONCE, attempts).boxed().await?;
 
-            while let Some(RestoreOutcome { image, written }) = outcomes.next().await {
+            for RestoreOutcome { image, written } in outcomes {
                 // Even if its time stays unknown, the tag takes no place among the newest.
                 if let Some(position) = positions.next().flatten()
                     && let Some(written) = written
@@ -235,7 +251,6 @@ impl Retention {
                 if image.error.is_none() {
                     restored += 1;
                 }
-                print(RetentionReply::Image(image));
             }
 
             // The remaining positions belong to images that were not begun.

@@ -1,21 +1,27 @@
 //! One run over all repositories that the rules name.
 
+use futures::FutureExt as _;
+use parking_lot::Mutex;
 use roadstead_admin::{RetentionFingerprint, RetentionReply};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_repository::{StoreCopy, store_time};
 use roadstead_storage_driver::Optional as _;
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, OutputSection, run_side_by_side};
 
 use crate::Retention;
 use crate::count::TagCount;
 use crate::full::{self, is_refusal};
-use crate::planner::{RepositoryDecisions, RetentionPlanner};
-use crate::state::{RetentionState, identity};
+use crate::planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
+use crate::rule_changes::RuleChanges;
+use crate::state::RetentionState;
 use crate::unreliable_times::UnreliableRecord;
 use crate::waiting::WaitReason;
 
 pub(crate) const NO_RULES: &str = "the configuration has no retention.rules";
+
+const RULES_CHANGED: &str = "the settings have changed during the run, so it ends here";
 
 pub type RetentionOutput<'a> = &'a (dyn Fn(RetentionReply) + Send + Sync);
 
@@ -50,45 +56,84 @@ struct RunResult {
     failure: Option<RegistryError>,
 }
 
+impl RunResult {
+    /// Whether the run removes what is due in this repository. Counts it as removed or as waiting, beforehand: a repository that
+    /// fails halfway, or is cleaned beside the next one, must count against the limit.
+    fn admit(
+        &mut self,
+        decided: &RepositoryDecisions,
+        mode: RunMode,
+        print: RetentionOutput<'_>,
+    ) -> bool {
+        let name = &decided.name;
+        let untagged = &decided.untagged;
+        let removals = decided.removed().count() + untagged.len();
+        match (mode, decided.wait_reason()) {
+            (RunMode::DryRun | RunMode::Scheduled { .. }, Some(reason)) => {
+                report_repository(decided, reason);
+                self.waiting += reason.tags() + untagged.len();
+            }
+            (RunMode::Requested(DigestOnly::Skip), Some(reason @ WaitReason::Untagged)) => {
+                let command = reason.confirming_command();
+                print(RetentionReply::Warning(format!(
+                    "{name} skipped: {reason}. To remove them, run `{command}`"
+                )));
+                self.waiting += untagged.len();
+            }
+            (RunMode::DryRun, None) => {}
+            (RunMode::Scheduled { limit }, None) if self.removed + removals > limit => {
+                report_waiting(name, removals, limit);
+                self.waiting += removals;
+            }
+            (_, reason) => {
+                if let Some(reason) = reason {
+                    let warning = format!("{name}: {reason}. This run confirms it");
+                    print(RetentionReply::Warning(warning));
+                }
+                self.removed += removals;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// A repository that a pass has dealt with.
+struct CleanedRepository {
+    decided: RepositoryDecisions,
+    /// The failure of its removals.
+    failure: Option<RegistryError>,
+}
+
 impl Retention {
-    /// A run that no operator watches. It removes nothing if the rules are new. Repositories with unusually many removals,
-    /// or with a [`WaitReason`], wait for [`run_on_request`](Self::run_on_request).
+    /// A run that no operator watches. It removes nothing from repositories whose rules are new. Those with unusually many
+    /// removals, or with a [`WaitReason`], wait for [`run_on_request`](Self::run_on_request).
     pub(crate) async fn run_scheduled(&self) -> Result<(), RegistryError> {
-        let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
+        let _only_run = self.running.lock().await;
+        let Some((run, planner)) = self.begin_with_present_policy() else {
             return Ok(());
         };
 
-        let metrics = &self.metrics;
         if let Some(difference) = self.differences().await?.first() {
-            metrics.set_waiting(planner.count().await?.to_remove.total());
+            self.metrics
+                .set_waiting(planner.count().await?.to_remove.total());
             tracing::warn!(
-                "retention: removing nothing, since {difference}; restart the nodes with the same settings"
+                "retention: removing nothing, since {difference}; give the nodes the same settings"
             );
             return Ok(());
         }
 
-        let _only_run = self.running.lock().await;
-        self.save_evidence().await?;
-        let mut state = self.begin_run().await?;
+        run.save_evidence().await?;
+        let mut state = run.begin_run().await?;
 
-        let rules = Some(identity(settings, &self.config().immutable));
-        let mut result = self.pass(planner, RunMode::DryRun, &drop).await?;
-        if state.rules == rules {
-            self.remove_usual(planner, &mut state, &mut result).await?;
-        } else {
-            tracing::info!(
-                tags = result.counted.all,
-                going = result.counted.to_remove.total(),
-                "retention: the rules are new, so nothing is removed this time; `roadstead retention preview` lists the tags that the next run removes"
-            );
-            for pattern in &result.counted.unmatched {
-                tracing::warn!("retention: {pattern}");
-            }
-            state.rules = rules;
-            state.confirmed = None;
+        let mut result = run.pass(&planner, RunMode::DryRun, &drop).await?;
+        if let Some(changes) = state.changes_in(&run.config()) {
+            pause_changed(&mut result.counted, &changes);
         }
+        state.adopt(&run.config());
+        run.remove_usual(&planner, &mut state, &mut result).await?;
 
-        self.end_run(state, &result).await?;
+        run.end_run(state, &result).await?;
         result.failure.map_or(Ok(()), Err)
     }
 
@@ -136,51 +181,74 @@ impl Retention {
         digest_only: DigestOnly,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        let _only_run = self.unless_interrupted(self.running.lock()).await?;
         if let Some(refusal) = self.config().suspects.retention() {
             return Err(RegistryError::SwitchedOff(refusal));
         }
-        if *expected != self.fingerprint() {
+
+        let begun = self.begin_with_present_policy();
+        let settings = begun
+            .as_ref()
+            .map_or(self, |(run, _planner)| run)
+            .fingerprint();
+        if *expected != settings {
             let refusal = "the registry runs with other settings for retention";
             return Err(RegistryError::Unsupported(refusal));
         }
-        let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
-            return Err(RegistryError::Unsupported(NO_RULES));
-        };
 
-        let _only_run = self.unless_interrupted(self.running.lock()).await?;
-        let mut planner = planner.clone();
+        let (run, planner) = begun.ok_or(RegistryError::Unsupported(NO_RULES))?;
+        run.remove_confirmed(planner, digest_only, print).await
+    }
+
+    async fn remove_confirmed(
+        &self,
+        mut planner: RetentionPlanner,
+        digest_only: DigestOnly,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
         match self.save_evidence().await {
             // A full storage cannot record pulls. The run goes on, and keeps the tags of rules with `pulledwithin`.
             Err(error) if is_refusal(&error) => planner.knows_pulls = false,
             saved => saved?,
         }
 
-        let mut state = self.begin_run().await?;
+        let state = self.begin_run().await?;
         let result = self
             .pass(&planner, RunMode::Requested(digest_only), print)
             .await?;
 
+        let settings = planner.settings();
         let advice = full::advice(settings, planner.knows_pulls, result.failure.as_ref());
         advice.map(RetentionReply::Warning).for_each(print);
 
-        let rules = Some(identity(settings, &self.config().immutable));
-        if state.rules != rules {
-            let warnings = result.counted.unmatched.iter().cloned();
-            warnings.map(RetentionReply::Warning).for_each(print);
-            state.rules = rules;
-            state.confirmed = None;
-        }
-        state.confirmed = state.confirmed.max(Some(result.removed));
-        state.add_run(result.removed);
-
-        match self.end_run(state, &result).await {
-            // The removals have happened, even if a full storage cannot save the state.
-            Err(error) if is_refusal(&error) => {}
-            ended => ended?,
+        // The word of one namespace confirms no rule and no amount for the others, and does not put off their next run.
+        if self.within.is_none() {
+            self.record_confirmed(state, &result, print).await?;
         }
 
         print(RetentionReply::RunEnded(result.removed_tags, settings.undo));
         result.failure.map_or(Ok(()), Err)
+    }
+
+    async fn record_confirmed(
+        &self,
+        mut state: RetentionState,
+        result: &RunResult,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        if state.changes_in(&self.config()).is_some() {
+            let warnings = result.counted.unmatched.iter().cloned();
+            warnings.map(RetentionReply::Warning).for_each(print);
+        }
+        state.adopt(&self.config());
+        state.confirmed = state.confirmed.max(Some(result.removed));
+        state.add_run(result.removed);
+
+        match self.end_run(state, result).await {
+            // The removals have happened, even if a full storage cannot save the state.
+            Err(error) if is_refusal(&error) => Ok(()),
+            ended => ended,
+        }
     }
 
     /// Cleans each repository as `mode` allows, and records its unreliable times. A repository that fails is skipped.
@@ -191,29 +259,42 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<RunResult, RegistryError> {
         let mut walk = planner.walk().await?;
-        let mut result = RunResult::default();
-        walk.reads_ahead = mode == RunMode::DryRun;
+        let mut result = Mutex::new(RunResult::default());
         let mut unreliable: UnreliableRecord = walk.unreliable.clone();
 
-        while let Some(mut decided) = self.unless_interrupted(walk.next()).await?? {
-            result.counted.add(&decided);
-            let name = &decided.name;
-            if decided.failure.is_none() {
-                let is_requested = matches!(mode, RunMode::Requested(_));
-                unreliable.set(name, &decided.unreliable, is_requested);
-                decided.failure = self.clean(&decided, mode, &mut result, print).await.err();
-            }
+        let mut has_outdated_rules = false;
+        while !has_outdated_rules
+            && let Some(names) = self.unless_interrupted(walk.next_names()).await??
+        {
+            let output = OrderedOutput::new(print);
+            let cleanings = names
+                .into_iter()
+                .map(|name| self.decide_and_clean(&walk, name, mode, &result, output.section()));
+            let batch = run_side_by_side(ITEMS_AT_ONCE, cleanings).boxed().await?;
 
-            if let Some(error) = decided.failure
-                && !self.interrupted.is_cancelled()
-            {
-                tracing::warn!(repository = %name, %error, "retention: skipped a repository");
-                print(RetentionReply::Warning(format!("{name} skipped: {error}")));
-                tracing::debug!(target: "recovery", "retention goes on after a failure");
-                result.failure.get_or_insert(error);
+            for cleaned in batch {
+                let Some(CleanedRepository { decided, failure }) = cleaned else {
+                    has_outdated_rules = true;
+                    continue;
+                };
+
+                walk.add_matches(&decided);
+                if decided.failure.is_none() {
+                    let is_requested = matches!(mode, RunMode::Requested(_));
+                    unreliable.set(&decided.name, &decided.unreliable, is_requested);
+                }
+
+                let result = result.get_mut();
+                result.counted.add(&decided);
+                result.failure = result.failure.take().or(decided.failure).or(failure);
             }
         }
+        if has_outdated_rules {
+            tracing::warn!("retention: {RULES_CHANGED}");
+            print(RetentionReply::Warning(RULES_CHANGED.to_owned()));
+        }
 
+        let mut result = result.into_inner();
         if unreliable != walk.unreliable {
             // If the storage refuses this write, the next run finds the unreliable times again.
             unreliable.save(self.store()).await.unless_refused()?;
@@ -226,49 +307,56 @@ impl Retention {
         Ok(result)
     }
 
+    /// Cleans a repository right after the decision: a tag that an old decision counts on keeping could be gone. `None` if the
+    /// rules have changed, since an operator who corrects a rule expects the wrong one to stop.
+    async fn decide_and_clean(
+        &self,
+        walk: &RepositoryWalk,
+        name: Name,
+        mode: RunMode,
+        result: &Mutex<RunResult>,
+        output: OutputSection<'_, RetentionReply>,
+    ) -> Result<Option<CleanedRepository>, RegistryError> {
+        let decided = self.unless_interrupted(walk.decide_all(name)).await?;
+        if mode != RunMode::DryRun && self.has_outdated_policy() {
+            return Ok(None);
+        }
+
+        let print = |reply| output.print(reply);
+        let mut failure = None;
+        if decided.failure.is_none() {
+            failure = self.clean(&decided, mode, result, &print).await.err();
+        }
+
+        if let Some(error) = decided.failure.as_ref().or(failure.as_ref())
+            && !self.interrupted.is_cancelled()
+        {
+            let name = &decided.name;
+            tracing::warn!(repository = %name, %error, "retention: skipped a repository");
+            print(RetentionReply::Warning(format!("{name} skipped: {error}")));
+            tracing::debug!(target: "recovery", "retention goes on after a failure");
+        }
+        Ok(Some(CleanedRepository { decided, failure }))
+    }
+
     /// Carries out the decisions for one repository, or counts them as waiting for a confirmation.
     async fn clean(
         &self,
         decided: &RepositoryDecisions,
         mode: RunMode,
-        result: &mut RunResult,
+        result: &Mutex<RunResult>,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         for record in &decided.obsolete_records {
             self.store().remove_if_exists(record).await?;
         }
 
-        let name = &decided.name;
-        let untagged = &decided.untagged;
-        let removals = decided.removed().count() + untagged.len();
-        match (mode, decided.wait_reason()) {
-            (RunMode::DryRun | RunMode::Scheduled { .. }, Some(reason)) => {
-                report_repository(decided, reason);
-                result.waiting += reason.tags() + untagged.len();
-            }
-            (RunMode::Requested(DigestOnly::Skip), Some(reason @ WaitReason::Untagged)) => {
-                let command = reason.confirming_command();
-                print(RetentionReply::Warning(format!(
-                    "{name} skipped: {reason}. To remove them, run `{command}`"
-                )));
-                result.waiting += untagged.len();
-            }
-            (RunMode::DryRun, None) => {}
-            (RunMode::Scheduled { limit }, None) if result.removed + removals > limit => {
-                report_waiting(name, removals, limit);
-                result.waiting += removals;
-            }
-            (_, reason) => {
-                if let Some(reason) = reason {
-                    let warning = format!("{name}: {reason}. This run confirms it");
-                    print(RetentionReply::Warning(warning));
-                }
-
-                // Counted first, so that a repository that fails halfway still counts against the limit.
-                result.removed += removals;
-                result.removed_tags += self.remove_tags(decided, print).await?;
-                self.release_untagged(name, untagged, print).await?;
-            }
+        let is_admitted = result.lock().admit(decided, mode, print);
+        if is_admitted {
+            let removed_tags = self.remove_tags(decided, print).await?;
+            result.lock().removed_tags += removed_tags;
+            self.release_untagged(&decided.name, &decided.untagged, print)
+                .await?;
         }
         Ok(())
     }
@@ -276,7 +364,7 @@ impl Retention {
     /// Saves the facts that a run decides by: this node's pulls, and the range of file times that stem from copying the store.
     async fn save_evidence(&self) -> Result<(), RegistryError> {
         let store = self.store();
-        self.marked.lock().await.clear();
+        self.marked.write().await.clear();
         self.content.pulls.save(&[]).await?;
         Ok(StoreCopy::record(store).await?)
     }
@@ -313,6 +401,23 @@ impl Retention {
         state.save(self.store()).await?;
         self.metrics.ran();
         Ok(())
+    }
+}
+
+/// Leaves the repositories whose rules have changed to the next run.
+fn pause_changed(counted: &mut TagCount, changes: &RuleChanges) {
+    let paused = counted
+        .unattended
+        .extract_if(.., |name, _removals| changes.affect(name));
+    let going: usize = paused.map(|(_name, removals)| removals.total()).sum();
+
+    tracing::info!(
+        tags = counted.all,
+        going,
+        "retention: the rules are new, so nothing is removed this time where they have changed; `roadstead retention preview` lists the tags that the next run removes"
+    );
+    for pattern in &counted.unmatched {
+        tracing::warn!("retention: {pattern}");
     }
 }
 

@@ -1,20 +1,24 @@
 //! Retention as a scheduled job. If two nodes both act as the leader, they only do the same work twice.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, StopReason, Turn};
+use roadstead_config::Config;
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_repository::store_time;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::Problem;
 
-use crate::Retention;
-use crate::state::{RetentionState, identity};
+use crate::state::RetentionState;
+use crate::{Retention, TagCount, retention_fingerprint};
 
 #[derive(Debug)]
 pub struct RetentionJob {
     retention: Retention,
+    /// The policy to which the records in the storage were last adapted.
+    policy: Arc<Config>,
     /// The epoch under which the settings of this node are published.
     published: Option<u64>,
 }
@@ -22,8 +26,28 @@ pub struct RetentionJob {
 impl RetentionJob {
     pub fn new(retention: Retention) -> Self {
         Self {
+            // The start of the server has adapted them to this one.
+            policy: Arc::clone(&retention.content.backend.config),
             retention,
             published: None,
+        }
+    }
+
+    /// After a reload, does for the storage what a restart with the new policy would.
+    async fn follow_policy(&mut self) {
+        let policy = self.retention.config();
+        let writes = self.retention.content.backend.storage.writes();
+        if Arc::ptr_eq(&policy, &self.policy) || !writes.are_tried() {
+            return;
+        }
+
+        let before = std::mem::replace(&mut self.policy, policy);
+        if retention_fingerprint(&before) != retention_fingerprint(&self.policy) {
+            self.published = None;
+            self.retention.record_copy().await;
+        }
+        if self.policy.retention.is_none() {
+            self.stand_by();
         }
     }
 
@@ -46,17 +70,17 @@ impl RetentionJob {
 
 impl Job for RetentionJob {
     const NAME: &str = "retention";
+    const NEEDS: Needs = Needs::WritesUnlessRequested;
 
     fn schedule(&self) -> Schedule {
-        Schedule::every(self.retention.settings().and_then(|it| it.interval))
+        let config = self.retention.config();
+        Schedule::every(config.retention.as_ref().and_then(|it| it.interval))
     }
 
-    fn is_paused(&self) -> bool {
-        self.retention.content.backend.is_read_only()
-    }
-
-    /// Publishes the settings of this node under each new lease.
+    /// Publishes the settings of this node under each new lease, and after each change.
     async fn poll(&mut self) -> bool {
+        Box::pin(self.follow_policy()).await;
+
         let lease = &self.retention.content.backend.lease;
         let epoch = lease.epoch().filter(|_| !lease.is_single_registry());
         if let Some(epoch) = epoch.filter(|epoch| self.published != Some(*epoch)) {
@@ -89,17 +113,26 @@ impl Job for RetentionJob {
 pub struct ScheduledRun {
     /// When the run begins; the present time if it is overdue.
     pub at: SystemTime,
-    /// Set if the rules are new: that run removes nothing, and this is the time of the one after it.
+    /// Set if all removals are in repositories with new rules: that run removes nothing, and this is the time of the one after it.
     pub after_dry_run: Option<SystemTime>,
+    /// The removals that wait for a further run, since their repositories have new rules.
+    pub paused: usize,
     /// It waits for a confirmation if it would remove more tags.
     pub limit: usize,
 }
 
 impl Retention {
     /// Reads the next run from the storage, so all nodes give the same answer. `None` if runs start only on request.
-    pub async fn scheduled_run(&self) -> Result<Option<ScheduledRun>, RegistryError> {
-        let settings = self.settings().filter(|_| !self.config().storage.read_only);
-        let Some((settings, interval)) = settings.and_then(|it| Some((it, it.interval?))) else {
+    pub async fn scheduled_run(
+        &self,
+        counted: &TagCount,
+    ) -> Result<Option<ScheduledRun>, RegistryError> {
+        let config = self.config();
+        let settings = config
+            .retention
+            .as_ref()
+            .filter(|_| !config.storage.read_only);
+        let Some(interval) = settings.and_then(|it| it.interval) else {
             return Ok(None);
         };
         let state = RetentionState::load(self.store()).await?;
@@ -109,10 +142,22 @@ impl Retention {
         } else {
             now
         };
-        let is_dry = state.rules != Some(identity(settings, &self.config().immutable));
+
+        let changes = state.changes_in(&config);
+        let mut paused = 0;
+        let mut is_dry = changes.is_some();
+        for (name, removals) in &counted.unattended {
+            if changes.as_ref().is_some_and(|changes| changes.affect(name)) {
+                paused += removals.total();
+            } else {
+                is_dry = false;
+            }
+        }
+
         Ok(Some(ScheduledRun {
             at: at.into(),
             after_dry_run: is_dry.then(|| at.plus(interval).into()),
+            paused,
             limit: state.limit(),
         }))
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_content::{RegistryError, hold_periods};
+use roadstead_content::RegistryError;
 use roadstead_repository::{StoreCopy, UndoPeriods};
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ impl Retention {
             StoreCopy::record(self.store()).await?;
             Box::pin(UndoPeriods::record_start(
                 self.store(),
-                hold_periods(self.config()),
+                &self.content.backend.hold_periods(),
             ))
             .await?;
             Box::pin(self.content.pulls.apply_period()).await?;

@@ -2,17 +2,19 @@
 //!
 //! Nodes of a cluster may write it at the same time. Then a run is repeated, or is a dry run once more.
 
-use std::time::Duration;
-
-use roadstead_config::{ImmutableRule, RetentionRule, RetentionSettings};
+use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Algorithm, Digest};
+use roadstead_oci::Digest;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use roadstead_util::Problem;
 use serde::{Deserialize, Serialize};
 
-const LIMIT: usize = 1 << 16;
+use crate::identity::identity;
+use crate::rule_changes::{RuleChanges, RuleRecord};
+
+/// The state has the patterns of the rules, and a configuration has up to 1 MiB.
+const LIMIT: usize = 4 << 20;
 const RECORD: JsonRecord<RetentionState> = JsonRecord::new(own::RETENTION_STATE, LIMIT);
 
 /// Runs that are remembered.
@@ -38,9 +40,34 @@ pub(crate) struct RetentionState {
     /// The most that a requested run has removed by these rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) confirmed: Option<usize>,
+    /// The rules of the last run, each with its repositories.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    each_rule: Vec<RuleRecord>,
 }
 
 impl RetentionState {
+    /// `None` if the last run had the rules of this configuration.
+    pub(crate) fn changes_in(&self, config: &Config) -> Option<RuleChanges> {
+        let settings = config.retention.as_ref()?;
+        let is_new = self.rules != Some(identity(settings, &config.immutable));
+        let present = || RuleRecord::all(settings, &config.immutable);
+        is_new.then(|| RuleChanges::between(&self.each_rule, &present()))
+    }
+
+    /// Remembers the rules of this configuration as those of the last run.
+    pub(crate) fn adopt(&mut self, config: &Config) {
+        let Some(settings) = &config.retention else {
+            return;
+        };
+
+        let rules = Some(identity(settings, &config.immutable));
+        if self.rules != rules {
+            self.rules = rules;
+            self.confirmed = None;
+        }
+        self.each_rule = RuleRecord::all(settings, &config.immutable);
+    }
+
     pub(crate) fn confirmation_problem(&self) -> Option<Problem> {
         let sentence = format!(
             "Retention waits for a confirmation of removals ({}): `roadstead retention preview` lists them, and `roadstead retention run` confirms them",
@@ -70,65 +97,14 @@ impl RetentionState {
     }
 }
 
-/// A hash of the rules, to notice that they changed. It includes those for immutable tags, which keep tags, too.
-pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]) -> Digest {
-    let rules = settings.rules.iter().map(|rule| {
-        let RetentionRule {
-            repositories,
-            tags,
-            keep,
-            remove_untagged,
-        } = rule;
-        let periods = [keep.pushed_within, keep.pulled_within];
-        let periods = periods.map(|period| period.as_ref().map(Duration::as_secs));
-        let rule = serde_json::json!([repositories, tags, keep.newest, periods, keep.always]);
-        // Rules without it have the identity that builds before 1.0.0 stored.
-        if *remove_untagged {
-            serde_json::json!([rule, "removeuntagged"])
-        } else {
-            rule
-        }
-    });
-
-    // Releases up to 1.2.0 remove the tags that no rule matches. Where that makes a difference, they must take these rules for
-    // other ones: such a node then runs no retention beside this one, and begins with a dry run after it.
-    let meaning = (!matches_all_tags(&settings.rules)).then(|| "unmatched tags stay".into());
-
-    let rules = rules
-        .chain(meaning)
-        .chain(immutable.iter().map(immutable_identity))
-        .collect::<serde_json::Value>()
-        .to_string();
-    Digest::of(Algorithm::Sha256, rules.as_bytes())
-}
-
-/// Whether the patterns show that each repository with rules has a rule for all its tags.
-fn matches_all_tags(rules: &[RetentionRule]) -> bool {
-    let is_any_tag = |pattern: &String| pattern == "*" || pattern == "**";
-    let covered: Vec<&String> = rules
-        .iter()
-        .filter(|rule| rule.tags.iter().any(is_any_tag))
-        .flat_map(|rule| &rule.repositories)
-        .collect();
-
-    let mut named = rules.iter().flat_map(|rule| &rule.repositories);
-    covered.iter().any(|pattern| *pattern == "**") || named.all(|name| covered.contains(&name))
-}
-
-/// The part of that hash for immutable tags. For a rule without `except`, it is the same as in release 1.0.0.
-pub(crate) fn immutable_identity(rule: &ImmutableRule) -> serde_json::Value {
-    let plain = serde_json::json!([rule.repositories, rule.tags, rule.deletable]);
-    match rule.except.as_slice() {
-        [] => plain,
-        except => serde_json::json!([plain, except]),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use roadstead_config::ImmutableRule;
+    use roadstead_oci::Algorithm;
     use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
+    use crate::identity::immutable_identity;
 
     #[tokio::test]
     async fn the_state_has_a_frozen_format() {
@@ -174,6 +150,23 @@ mod tests {
         assert_eq!(serde_json::to_string(&state).unwrap(), golden);
         (0..RUNS).for_each(|_| state.add_run(0));
         assert_eq!(state.limit(), 220);
+    }
+
+    #[test]
+    fn the_stored_rules_tell_which_repositories_have_changed() {
+        let config = |newest| Config {
+            retention: Some(crate::tests::settings(newest)),
+            ..Config::default()
+        };
+        let mut state = RetentionState::default();
+        state.adopt(&config(1));
+        let golden = include_str!("../tests/golden/retention-state-3.json").trim_end();
+        assert_eq!(serde_json::to_string(&state).unwrap(), golden);
+
+        let state: RetentionState = serde_json::from_str(golden).unwrap();
+        assert!(state.changes_in(&config(1)).is_none());
+        let changes = state.changes_in(&config(2)).unwrap();
+        assert!(changes.affect(&crate::tests::name()));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_admin::{RetentionCommand, RetentionReply};
 use roadstead_config::{Config, KeepSettings, RetentionRule, RetentionSettings};
-use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
+use roadstead_content::{Cause, ManifestPush, Origin, PushRules, RegistryError};
 use roadstead_gc::{MarkExtent, MarkPolicy, mark};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
@@ -38,7 +38,7 @@ pub(crate) fn settings(newest: usize) -> RetentionSettings {
                 newest: Some(newest),
                 ..KeepSettings::default()
             },
-            remove_untagged: false,
+            ..RetentionRule::default()
         }],
     }
 }
@@ -69,7 +69,7 @@ async fn push(registry: &Arc<Content>, tag: &str, which: &str) -> Digest {
     };
     registry
         .manifests
-        .push_from(push, &Origin::of(Cause::Push), None)
+        .push_from(push, &Origin::of(Cause::Push), PushRules::default())
         .await
         .unwrap()
         .digest
@@ -152,7 +152,7 @@ async fn a_tag_that_moved_since_the_decision_stays() {
     let registry = registry(Arc::new(MemoryDriver::new()), 1).await;
     push_all(&registry, &["v1", "v2"]).await;
     let retention = Retention::new(&registry, RetentionMetrics::default());
-    let mut walk = retention.planner.as_ref().unwrap().walk().await.unwrap();
+    let mut walk = retention.planner().unwrap().walk().await.unwrap();
     let decided = walk.next().await.unwrap().unwrap();
     let moved = push(&registry, "v1", "moved").await;
     assert_eq!(retention.remove_tags(&decided, &drop).await.unwrap(), 0);
@@ -165,7 +165,7 @@ async fn a_mark_does_not_wait_for_a_run_and_counts_in_it() {
     push_all(&registry, &["v1", "v2", "v3"]).await;
     let retention = Retention::new(&registry, RetentionMetrics::default());
     let _run = retention.running.lock().await;
-    let mut walk = retention.planner.as_ref().unwrap().walk().await.unwrap();
+    let mut walk = retention.planner().unwrap().walk().await.unwrap();
     let decided = walk.next().await.unwrap().unwrap();
     let mark = RetentionCommand::Mark(vec!["team/app:v1".parse().unwrap()]);
     retention.carry_out(&mark, &drop).await.unwrap();

@@ -1,7 +1,7 @@
 //! Immutable tags: the first push of a tag is the only one that may choose its image.
 
 use roadstead_config::ImmutableRule;
-use roadstead_oci::{GlobKind, Globs, Name, Tag};
+use roadstead_oci::{Name, Tag};
 
 use crate::attachment::subject_of;
 use crate::patterns::ImagePatterns;
@@ -11,15 +11,13 @@ use crate::rules::Decision;
 /// The tags that the configuration makes immutable.
 #[derive(Debug)]
 pub struct ImmutableTags {
-    /// Each rule with the tags that it excepts.
-    all: Vec<(ImagePatterns, Globs)>,
-    undeletable: Vec<(ImagePatterns, Globs)>,
+    all: Vec<ImagePatterns>,
+    undeletable: Vec<ImagePatterns>,
 }
 
 /// Tags of attachments are never immutable: a second signature is added by replacing the first one's tag.
-fn is_among(rules: &[(ImagePatterns, Globs)], name: &Name, tag: &Tag) -> bool {
-    let mut matching = rules.iter().filter(|(rule, _)| rule.has(name, tag));
-    matching.any(|(_, except)| !except.matches(tag.as_str())) && subject_of(tag).is_none()
+fn is_among(rules: &[ImagePatterns], name: &Name, tag: &Tag) -> bool {
+    rules.iter().any(|rule| rule.has(name, tag)) && subject_of(tag).is_none()
 }
 
 impl ImmutableTags {
@@ -34,8 +32,7 @@ impl ImmutableTags {
 
     fn with(rules: &[ImmutableRule], compile: fn(&[String], &[String]) -> ImagePatterns) -> Self {
         let patterns = |rule: &ImmutableRule| {
-            let except = Globs::new(GlobKind::Tag, &rule.except);
-            (compile(&rule.repositories, &rule.tags), except)
+            compile(&rule.repositories, &rule.tags).except(&[], &rule.except)
         };
         let undeletable = rules.iter().filter(|rule| !rule.deletable);
         Self {
@@ -54,11 +51,13 @@ impl ImmutableTags {
     }
 
     pub fn has_repository(&self, name: &Name) -> bool {
-        self.all.iter().any(|it| it.0.has_repository(name))
+        self.all.iter().any(|rule| rule.has_repository(name))
     }
 
     pub fn has_undeletable_in(&self, name: &Name) -> bool {
-        self.undeletable.iter().any(|it| it.0.has_repository(name))
+        self.undeletable
+            .iter()
+            .any(|rule| rule.has_repository(name))
     }
 
     /// Keeps an undeletable tag that retention would remove.

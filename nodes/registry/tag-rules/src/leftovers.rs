@@ -18,12 +18,12 @@ impl LeftoverRules {
     pub fn new(rules: &[RetentionRule]) -> Self {
         let mut all = Self::default();
         for rule in rules {
-            let with_tags = |tags: &[String]| ImagePatterns::widened(&rule.repositories, tags);
-            all.matching
-                .push(ImagePatterns::new(&rule.repositories, &rule.tags));
+            let with_tags = |tags: &[String]| {
+                ImagePatterns::widened(&rule.repositories, tags).with_exceptions_of(rule)
+            };
+            all.matching.push(ImagePatterns::of_rule(rule));
             if rule.remove_untagged {
-                all.removing_untagged
-                    .push(ImagePatterns::new(&rule.repositories, &[]));
+                all.removing_untagged.push(ImagePatterns::of_rule(rule));
             }
             if rule.keep.always {
                 let named: Vec<String> =

@@ -2,6 +2,7 @@
 
 mod attachment;
 mod immutable;
+mod in_use;
 mod leftovers;
 mod patterns;
 mod reason;
@@ -11,6 +12,7 @@ mod unreliable_time;
 
 pub use attachment::{cosign_subject_of, is_attachment, subject_of};
 pub use immutable::ImmutableTags;
+pub use in_use::InUseRules;
 pub use leftovers::LeftoverRules;
 pub use patterns::ImagePatterns;
 pub use reason::{KeepReason, RemoveReason, UnmetRule};

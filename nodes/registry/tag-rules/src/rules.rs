@@ -133,9 +133,12 @@ impl RetentionRules {
                     is_widened,
                 });
             };
-            add(ImagePatterns::new(names, tags), false);
+            add(ImagePatterns::of_rule(rule), false);
             if as_expressions(names) != *names || as_expressions(tags) != *tags {
-                add(ImagePatterns::widened(names, tags), true);
+                add(
+                    ImagePatterns::widened(names, tags).with_exceptions_of(rule),
+                    true,
+                );
             }
         }
         Self(all)

@@ -15,6 +15,7 @@ mod receipt;
 mod reconcile;
 mod record;
 mod renewal;
+mod robots;
 mod sites;
 mod uses;
 
@@ -30,7 +31,7 @@ use roadstead_auth::{
 };
 use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
-    AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable,
+    AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Timestamp, Unavailable,
 };
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StoreError};
@@ -46,6 +47,7 @@ pub use admin::{
 pub use files::TokenFiles;
 pub use list::{TokenList, TokenOwner};
 use owners::{OwnerWatch, Ownership};
+pub use robots::is_robot_within;
 pub use sites::TakenTokens;
 use uses::TokenUses;
 
@@ -140,6 +142,21 @@ impl AccessTokenCache {
     /// Refuses these tokens at this node. The storage may lack a revocation that a member has.
     pub fn refuse(&self, ids: impl IntoIterator<Item = [u8; 16]>) {
         self.0.known.write().reported_revoked.extend(ids);
+    }
+
+    /// When the next token expires that has no successor: among those of robots, and among those of users.
+    pub fn next_expiries(&self) -> (Option<Timestamp>, Option<Timestamp>) {
+        let list = Arc::clone(&self.known().list);
+        let now = self.0.files.now();
+        let renewed = list.renewed(now);
+
+        let next = |of_robots: bool| {
+            let open = list.valid(now).filter(|(id, record)| {
+                record.token.owner.is_none() == of_robots && !renewed.contains(id)
+            });
+            open.filter_map(|(_id, record)| record.token.expires).min()
+        };
+        (next(true), next(false))
     }
 
     /// The names of the tokens' files, if the storage has been listed.

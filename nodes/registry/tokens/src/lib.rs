@@ -7,6 +7,7 @@ mod logins;
 pub use access_tokens::{
     AccessTokenAdmin, AccessTokenCache, AccessTokenError, AccessTokenLog, CreatedAccessToken,
     NewAccessToken, RevokedAccessToken, TakenTokens, TokenFiles, TokenList, TokenOwner,
+    is_robot_within,
 };
 pub use ended_sessions::EndedSessions;
 pub use logins::Logins;

@@ -10,7 +10,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::HeaderValue;
 use parking_lot::Mutex;
-use roadstead_config::{MirrorCredentials, Secret};
+use roadstead_config::{MirrorCredentials, Secret, SecretSource};
+use roadstead_http_client::read_secret;
 use tokio::time::Instant;
 
 /// A helper is asked again after a refusal only if its credentials are older: a registry also refuses what the login may
@@ -71,14 +72,17 @@ impl Login {
         *self.settings.lock() == MirrorCredentials::Anonymous
     }
 
-    /// The credentials for this server, `host` or `host:port`. `None`: there are none. An error is a helper's.
+    /// The credentials for this server, `host` or `host:port`. `None`: there are none. An error is that of a helper or of a file.
     pub(crate) async fn credentials(&self, server: &str) -> Result<Option<Credentials>, String> {
         let settings = self.settings.lock().clone();
         Ok(match &settings {
             MirrorCredentials::Anonymous => None,
             MirrorCredentials::Password { username, password } => Some(Credentials::Password {
                 username: username.clone(),
-                password: password.clone(),
+                password: match password {
+                    SecretSource::Written(password) => password.clone(),
+                    SecretSource::File(path) => read_secret(path).await?.into(),
+                },
             }),
             MirrorCredentials::IdentityToken(it) => Some(Credentials::IdentityToken(it.clone())),
             MirrorCredentials::Exec { command, .. } => self.ask(command, server).await?,

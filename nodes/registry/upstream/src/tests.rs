@@ -46,7 +46,7 @@ fn settings(url: &str) -> MirrorSettings {
 fn password(username: &str, password: &str) -> MirrorCredentials {
     MirrorCredentials::Password {
         username: username.to_owned(),
-        password: Secret::from(password.to_owned()),
+        password: Secret::from(password.to_owned()).into(),
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) struct BlobSizes(Vec<(DigestPrefix, u64)>);
 
 impl BlobSizes {
     pub(crate) async fn list(store: &dyn Driver) -> Result<Self, CollectError> {
+        let store: &dyn Driver = &BlobDirectory::listed_together(store).await?;
         let directories = BlobDirectory::all(store).await?;
         let mut listings = side_by_side(directories.iter().map(|it| it.blobs(store)));
         let mut sizes = Vec::new();

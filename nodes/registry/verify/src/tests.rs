@@ -144,24 +144,20 @@ async fn the_loss_of_most_content_stops_the_check() {
     );
 }
 
-/// Before the n-th opening of a file, stores the n-th content; fails for `None`, and after the last.
+/// Before the n-th opening of a file, stores the n-th content; fails for `None`, and after the last. The same content is not
+/// written again: with another time, it would be another file.
 #[derive(Debug)]
 struct ChangingFile(Arc<dyn Driver>, Vec<Option<&'static str>>, AtomicUsize);
 
 impl Interceptor for ChangingFile {
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         if call.operation == Operation::Open {
-            let content = self
-                .1
-                .get(self.2.fetch_add(1, Ordering::SeqCst))
-                .copied()
-                .flatten();
-            put(
-                &*self.0,
-                call.paths[0].clone(),
-                content.ok_or(StoreError::Vanished)?,
-            )
-            .await;
+            let opening = self.2.fetch_add(1, Ordering::SeqCst);
+            let content = self.1.get(opening).copied().flatten();
+            let content = content.ok_or(StoreError::Vanished)?;
+            if self.1[..opening].last() != Some(&Some(content)) {
+                put(&*self.0, call.paths[0].clone(), content).await;
+            }
         }
         Ok(())
     }

@@ -92,6 +92,8 @@ pub struct VerifyReport {
 #[derive(Debug)]
 pub struct StoreVerifier {
     store: Arc<dyn Driver>,
+    /// The store with the repositories. It is the same, except for a backup.
+    links: Arc<dyn Driver>,
     may_write: bool,
     mirrors: MirrorScope,
     /// Platforms that a push may leave out are not missing.
@@ -126,6 +128,7 @@ impl StoreVerifier {
         };
         Self {
             records: DamageRecords::new(Arc::clone(&store), may_write, || {}),
+            links: Arc::clone(&store),
             store,
             may_write,
             mirrors,
@@ -143,6 +146,12 @@ impl StoreVerifier {
     #[must_use]
     pub fn trusting(self, trusted: Vec<Name>) -> Self {
         Self { trusted, ..self }
+    }
+
+    /// Checks the repositories of another store against the blobs of this one, before they are written to it.
+    #[must_use]
+    pub fn with_links_in(self, links: Arc<dyn Driver>) -> Self {
+        Self { links, ..self }
     }
 
     /// Checks the structure, after the content if that is wanted. `progress` is called before the first blob is hashed,
@@ -195,7 +204,7 @@ impl StoreVerifier {
 
     async fn check_structure(&self, report: &mut VerifyReport) -> Result<(), VerifyError> {
         let sizes = BlobSizes::list(&*self.store).await?;
-        let directories = walk::repositories(&*self.store).await?;
+        let directories = walk::repositories(&*self.links).await?;
         (report.blobs, report.repositories) = (sizes.count(), directories.len());
         if self.has_disks
             && sizes.count() > 0
@@ -258,7 +267,7 @@ impl StoreVerifier {
                 return;
             }
             // The check has reported the repositories that cannot be read.
-            let Ok(stored) = StoredRepository::read(&*self.store, directory).await else {
+            let Ok(stored) = StoredRepository::read(&*self.links, directory).await else {
                 continue;
             };
             let links = stored.manifests.links.iter().chain(&stored.layers.links);
@@ -271,7 +280,7 @@ impl StoreVerifier {
 
     /// Deleted repositories leave their directories; a disk that is not mounted leaves none.
     async fn has_no_directories(&self) -> Result<bool, StoreError> {
-        let entries = self.store.list(&layout::repositories(), None, 1).await;
+        let entries = self.links.list(&layout::repositories(), None, 1).await;
         Ok(entries.optional()?.unwrap_or_default().is_empty())
     }
 
@@ -306,7 +315,7 @@ impl StoreVerifier {
         directory: &StorePath,
         sizes: &BlobSizes,
     ) -> Result<VerifyReport, VerifyError> {
-        let stored = StoredRepository::read(&*self.store, directory).await?;
+        let stored = StoredRepository::read(&*self.links, directory).await?;
         let findings = Box::pin(RepositoryCheck::new(self, sizes, &stored).run()).await?;
         Ok(VerifyReport {
             tags: stored.tags.len(),

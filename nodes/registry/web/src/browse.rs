@@ -29,9 +29,10 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use roadstead_content::{
     Backend, Cause, ChangeListener, Content, ContentChange, RegistryError, RepositorySubjects,
-    UsageCounter, UsageReport,
 };
+use roadstead_images::UsageReport;
 use roadstead_oci::{Digest, Name};
+use roadstead_quotas::UsageCounter;
 use roadstead_replication::Records;
 use roadstead_repository::{last_change, tag_names_of_each};
 use roadstead_storage_driver::{Driver, StorePath, layout};
@@ -232,10 +233,10 @@ impl Browser {
 /// read all the time.
 impl ChangeListener for Browser {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
-        if let ContentChange::Tags(update, _) = change
-            && update.origin.cause == Cause::WebDeletion
+        if let ContentChange::Tags(context, _) = change
+            && context.cause == Cause::WebDeletion
         {
-            self.tags_changed(update.name);
+            self.tags_changed(&context.repository);
         }
         Box::pin(async {})
     }

@@ -72,6 +72,7 @@ mod tests {
             shows_tokens: false,
             has_login: false,
             shows_status: false,
+            administered: None,
             is_deletion_off: false,
             form_token: String::new(),
             has_history: false,

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_util::{Age, TimeFormat};
 
-pub(crate) use roadstead_content::short_digest as short;
+pub(crate) use roadstead_images::short_digest as short;
 
 /// `100,000`
 pub(crate) fn number(number: impl Borrow<usize>) -> String {

@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use roadstead_oci::NamePatterns;
+
 use crate::asset::Asset;
 
 /// The registry and the visitor of a page.
@@ -24,6 +26,8 @@ pub(crate) struct Frame {
     pub shows_tokens: bool,
     /// Whether the visitor may see the state of the registry.
     pub shows_status: bool,
+    /// The repositories that a visitor administers who does not see the whole registry. `None` if there are none.
+    pub administered: Option<NamePatterns>,
     /// `storage.delete.enabled` is not set.
     pub is_deletion_off: bool,
     /// Proves that a form came from this page.
@@ -34,6 +38,16 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
+    /// Whether the visitor has the pages of usage and retention, for all repositories or for some.
+    pub(crate) fn shows_space(&self) -> bool {
+        self.shows_status || self.administered.is_some()
+    }
+
+    /// As in `team/**, tools/**`.
+    pub(crate) fn administered_text(&self) -> Option<String> {
+        Some(self.administered.as_ref()?.as_slice().join(", "))
+    }
+
     pub(crate) fn asset(&self, name: &str) -> String {
         let version = Asset::find(name).map_or_default(Asset::version);
         format!("{}/-/{name}?v={version}", self.base)

@@ -30,6 +30,7 @@ use roadstead_api::error::{ErrorResponse, LoggedError};
 use roadstead_api::{Api, ApiRequest, PageHandler, Registry};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_telemetry::request;
 
 use crate::asset::Asset;
 use crate::browse::Browser;
@@ -59,6 +60,8 @@ If a proxy asks for the passwords, first make it protect /ui/ too.
 enum PageError {
     /// Only a login may help.
     LoginNeeded,
+    /// The visitor lacks the right, and learns only that there is no such page.
+    Hidden,
     /// Redirects to this path below `/ui`.
     Elsewhere(String),
     /// A refusal that the visitor can act on, with the title and the text of its page.
@@ -208,7 +211,7 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
     if visit.request.method == Method::POST {
         let allowed = [Method::GET, Method::HEAD];
         return match path {
-            PagePath::Retention if frame.shows_status => {
+            PagePath::Retention if frame.shows_space() => {
                 Box::pin(retention::answer(visit, web, body)).await
             }
             PagePath::Restore => Box::pin(restore::answer(visit, web, body)).await,
@@ -238,13 +241,12 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         PagePath::Status if frame.shows_status => {
             render(&StatusView::observe(&visit.api, frame).await)
         }
-        PagePath::Usage if frame.shows_status => usage::usage(visit, web).await,
-        PagePath::Retention if frame.shows_status => retention::preview(visit, web).await?,
-        PagePath::Usage
-        | PagePath::Retention
-        | PagePath::Replication
-        | PagePath::Status
-        | PagePath::Login
+        PagePath::Usage if frame.shows_space() => usage::usage(visit, web).await,
+        PagePath::Retention if frame.shows_space() => retention::preview(visit, web).await?,
+        PagePath::Usage | PagePath::Retention | PagePath::Replication | PagePath::Status => {
+            return Err(PageError::Hidden);
+        }
+        PagePath::Login
         | PagePath::Logout
         | PagePath::Oidc
         | PagePath::OidcCallback
@@ -263,6 +265,13 @@ fn error_response(frame: &Frame, path: &PagePath, error: PageError) -> Response<
         PageError::LoginNeeded => {
             let then = path.to_string();
             redirect(frame, &format!("/-/login?then={}", form::encode(&then)))
+        }
+        PageError::Hidden => {
+            request::denied(
+                StatusCode::NOT_FOUND.as_u16(),
+                Some("the visitor may not see this page"),
+            );
+            error_response(frame, path, PageError::not_found())
         }
         PageError::Elsewhere(path) => redirect(frame, &path),
         PageError::Refused(status, title, text) => message(frame, status, title, &text),

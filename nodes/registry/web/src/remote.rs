@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 /// Marks the request and its response. No form or link can send it.
 pub const COMMAND_HEADER: HeaderName = HeaderName::from_static("roadstead-command");
 
+/// Asks for the line of progress: the client has a terminal.
+pub const PROGRESS_HEADER: HeaderName = HeaderName::from_static("roadstead-progress");
+
 /// Without it, nginx and gateways hold back the progress.
 pub(crate) const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 
@@ -32,6 +35,8 @@ pub const SILENCE: Duration = Duration::from_mins(1);
 pub enum CommandEvent {
     Stdout(String),
     Stderr(String),
+    /// Replaces the line of progress, or ends it if it is empty.
+    Progress(String),
     Heartbeat,
     /// The last event.
     Exit(u8),

@@ -62,7 +62,8 @@ impl SearchQuery {
 
     /// Parses `name:tag@digest`, in which each part is optional.
     fn of_path(path: &str) -> Self {
-        let is_digest = path.starts_with("sha256:") || path.starts_with("sha512:");
+        let lower = path.to_ascii_lowercase();
+        let is_digest = lower.starts_with("sha256:") || lower.starts_with("sha512:");
         let (image, digest) = match path.split_once('@') {
             None if is_digest => ("", Some(path)),
             None => (path, None),

@@ -1,5 +1,6 @@
 //! One attempt to deliver an envelope over HTTP: a `POST`, the redirects that it leads to, and a status.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust, drain};
 
 use crate::delivery::DeliveryTarget;
+use crate::header;
 use crate::options::EnvelopeType;
 use crate::stats::EndpointCounters;
 
@@ -22,6 +24,8 @@ pub(crate) struct HttpEndpoint {
     pub(crate) client: Client,
     pub(crate) url: ServerUrl,
     pub(crate) headers: HeaderMap,
+    /// Read for each request.
+    pub(crate) header_files: Vec<(String, PathBuf)>,
     /// The type to begin with. A configured `Content-Type` replaces it.
     pub(crate) envelope_type: Mutex<EnvelopeType>,
     pub(crate) timeout: Duration,
@@ -74,6 +78,8 @@ impl HttpEndpoint {
         content_type: Option<EnvelopeType>,
     ) -> Result<StatusCode, RequestError> {
         let mut headers = self.headers.clone();
+        let of_files = header::read_files(&self.header_files).await;
+        headers.extend(of_files.map_err(RequestError::Secret)?);
         if let Some(text) = content_type.map(EnvelopeType::as_str) {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(text));
         }

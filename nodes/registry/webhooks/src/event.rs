@@ -119,7 +119,8 @@ impl EventTarget {
 }
 
 /// The request that caused an event.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct EventRequest {
     /// The request's id in the log.
     pub id: String,
@@ -137,7 +138,8 @@ pub struct EventRequest {
 }
 
 /// The user of a request. The CNCF registry sends only the name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct EventActor {
     /// Empty without authentication.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -1,8 +1,11 @@
 //! The headers of every request to an endpoint.
 
+use std::path::PathBuf;
+
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TRAILER, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use roadstead_config::Secret;
+use roadstead_http_client::read_secret;
 
 /// Set by the connection. The CNCF registry ignores them in its configuration, too.
 const FRAMING: [HeaderName; 4] = [HOST, CONTENT_LENGTH, TRANSFER_ENCODING, TRAILER];
@@ -30,6 +33,15 @@ pub(crate) fn compile(
         }
     }
     Ok(headers)
+}
+
+/// The headers whose values are in files, as those are now.
+pub(crate) async fn read_files(files: &[(String, PathBuf)]) -> Result<HeaderMap, String> {
+    let mut read = Vec::new();
+    for (name, path) in files {
+        read.push((name.clone(), vec![read_secret(path).await?.into()]));
+    }
+    compile(&read).map_err(|(name, reason)| format!("the file of the header {name} {reason}"))
 }
 
 #[cfg(test)]

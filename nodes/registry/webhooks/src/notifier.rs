@@ -1,7 +1,11 @@
 //! Builds and records the events of one node.
 
+use std::time::SystemTime;
+
 use futures::future::join_all;
 use roadstead_oci::{Digest, Manifest, Name, Reference};
+use roadstead_util::system_clock;
+use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use uuid::Uuid;
 
@@ -12,7 +16,7 @@ use crate::service::Events;
 const AT_ONCE: usize = 256;
 
 /// The party that acts, as events name it.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Actor {
     pub request: EventRequest,
     pub user: EventActor,
@@ -64,9 +68,25 @@ impl Notifier {
     /// Returns when the events are on the disk. The operation has succeeded, so an event that cannot be recorded is
     /// logged and counted, and the client gets no error.
     pub async fn record(&self, actor: &Actor, action: EventKind, targets: &[EventTarget]) {
-        for targets in targets.chunks(AT_ONCE) {
-            let records = targets.iter().map(|target| async move {
-                let event = self.event(actor, action, target.clone());
+        let events = targets
+            .iter()
+            .map(|target| (Uuid::new_v4(), target.clone()));
+        self.record_with_ids(actor, action, system_clock()(), events.collect())
+            .await;
+    }
+
+    /// As [`record`](Self::record), for events that have their ids and their time.
+    pub async fn record_with_ids(
+        &self,
+        actor: &Actor,
+        action: EventKind,
+        time: SystemTime,
+        events: Vec<(Uuid, EventTarget)>,
+    ) {
+        for events in events.chunks(AT_ONCE) {
+            let records = events.iter().map(|(id, target)| async move {
+                let mut event = self.event(*id, actor, action, target.clone());
+                event.timestamp = time.into();
                 if let Err(error) = self.events.record(&event).await {
                     tracing::error!(%error, action = %action.as_str(), "an event was not recorded");
                 }
@@ -77,13 +97,13 @@ impl Notifier {
 
     /// The event of a pull reaches the disk a moment after the response.
     pub fn record_pull(&self, actor: &Actor, target: EventTarget) {
-        let event = self.event(actor, EventKind::Pull, target);
+        let event = self.event(Uuid::new_v4(), actor, EventKind::Pull, target);
         self.events.record_later(&event);
     }
 
-    fn event(&self, actor: &Actor, action: EventKind, target: EventTarget) -> Event {
+    fn event(&self, id: Uuid, actor: &Actor, action: EventKind, target: EventTarget) -> Event {
         let mut event = Event {
-            id: Uuid::new_v4(),
+            id,
             timestamp: OffsetDateTime::now_utc(),
             action,
             target,

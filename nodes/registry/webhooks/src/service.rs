@@ -211,6 +211,7 @@ impl NotificationOptions {
                 url,
                 envelope_type: self.envelope_type.into(),
                 headers,
+                header_files: options.header_files.clone(),
                 timeout: options.timeout,
                 tally: Arc::clone(&tallies[index]),
             });

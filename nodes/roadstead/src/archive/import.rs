@@ -8,8 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use roadstead_admin::{AdminCommand, AdminError, AdminReply};
 use roadstead_archive::{
-    Destination, ImageReply, ImportBatch, ImportOptions, Layout, Receiver, Renaming, import,
+    Destination, ImportOptions, Layout, Receiver, Renaming, UndeliveredFiles, import,
 };
+use roadstead_commands::{ImageReply, ImportBatch};
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Name, Tag};
 use roadstead_replication::ReadThrough;
@@ -73,6 +74,7 @@ fn read_layout(
             prefix: arguments.prefix.clone(),
         },
         overwrite: arguments.overwrite,
+        undelivered: UndeliveredFiles::default(),
     };
     let importing = async |receiver: Option<Registry<'_>>| {
         let content = Box::pin(storage::content_to_read(&config)).await?;
@@ -96,13 +98,14 @@ fn read_layout(
     if !arguments.dry_run {
         check_new_storage(&config, arguments.create)?;
     }
-    with_registry(&config, arguments.dry_run, importing)
+    with_registry(&config, arguments.dry_run, &options.undelivered, importing)
 }
 
 /// Runs `importing` with the registry that stores its images, or in a dry run with none.
 pub(super) fn with_registry(
     config: &Config,
     dry_run: bool,
+    undelivered: &UndeliveredFiles,
     mut importing: impl AsyncFnMut(Option<Registry<'_>>) -> Result<()>,
 ) -> Result<()> {
     if dry_run {
@@ -114,13 +117,15 @@ pub(super) fn with_registry(
         let endpoint = Box::pin(Endpoint::connect(config, instance, Access::Write)).await?;
         let work = async {
             let interrupted = crate::interruption::listen()?;
+            let store = endpoint.store(config).await?;
             let registry = Registry {
                 endpoint: &endpoint,
-                store: endpoint.store(config).await?,
+                store: Arc::clone(&store),
             };
             let ended = interrupted
                 .run_until_cancelled(Box::pin(importing(Some(registry))))
                 .await;
+            undelivered.discard(&*store).await;
             ended.context("interrupted; run the command again to continue")?
         };
 

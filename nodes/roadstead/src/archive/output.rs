@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use roadstead_archive::{ImageOutcome, ImageStatus, Observer, Progress};
+use roadstead_archive::{ImageOutcome, Observer, Progress};
+use roadstead_commands::ImageStatus;
 use serde_json::{Value, json};
 
 use crate::output::{self, Output};

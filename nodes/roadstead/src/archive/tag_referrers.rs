@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use roadstead_archive::tag_referrers;
+use roadstead_archive::{UndeliveredFiles, tag_referrers};
 use roadstead_server::storage;
 
 use super::import::with_registry;
@@ -21,9 +21,14 @@ pub(crate) fn run(dry_run: bool, file: Option<PathBuf>, output: &Output) -> Resu
         Action::Tag
     };
     let mut printer = Printer::new(action, output.is_json);
-    let ended = with_registry(&config, dry_run, async |registry| {
-        let content = Box::pin(storage::content_to_read(&config)).await?;
-        Ok(Box::pin(tag_referrers(&content, registry, &mut printer)).await?)
-    });
+    let ended = with_registry(
+        &config,
+        dry_run,
+        &UndeliveredFiles::default(),
+        async |registry| {
+            let content = Box::pin(storage::content_to_read(&config)).await?;
+            Ok(Box::pin(tag_referrers(&content, registry, &mut printer)).await?)
+        },
+    );
     printer.finish(output, ended)
 }

@@ -14,13 +14,14 @@ struct Task {
 const TASKS: [Task; 3] = [
     Task {
         heading: "Run a registry",
-        commands: &["serve", "status", "check", "htpasswd", "token", "cluster"],
+        commands: &["serve", "status", "check", "htpasswd", "token"],
     },
     Task {
         heading: "Undo, repair and clean up",
         commands: &[
             "restore",
             "history",
+            "find",
             "verify",
             "usage",
             "retention",
@@ -29,11 +30,11 @@ const TASKS: [Task; 3] = [
     },
     Task {
         heading: "Copy images",
-        commands: &["export", "import", "mirror", "replication"],
+        commands: &["backup", "export", "import", "mirror", "replication"],
     },
 ];
 
-const ROLES: [&str; 3] = ["registry", "metadata", "gateway"];
+const OF_CLUSTERS: [&str; 4] = ["cluster", "registry", "metadata", "gateway"];
 
 pub(super) fn add_to_help(program: Command) -> Command {
     let commands = list(&program);
@@ -56,7 +57,10 @@ fn list(program: &Command) -> String {
             }
         }
     }
-    lines.push(format!("Run one role of a cluster: {}", ROLES.join(", ")));
+    lines.push(format!(
+        "Manage a cluster, or run one of its roles: {}",
+        OF_CLUSTERS.join(", ")
+    ));
 
     // clap adds its command `help` only when it parses a command line.
     let names = program.get_subcommands().map(Command::get_name);
@@ -67,5 +71,5 @@ fn list(program: &Command) -> String {
 }
 
 fn has_group(name: &str) -> bool {
-    ROLES.contains(&name) || TASKS.iter().any(|task| task.commands.contains(&name))
+    OF_CLUSTERS.contains(&name) || TASKS.iter().any(|task| task.commands.contains(&name))
 }

@@ -1,6 +1,6 @@
 //! The right that each command needs at `roadstead --server`.
 
-use roadstead_mirror::ImageName;
+use roadstead_commands::ImageName;
 use roadstead_oci::Name;
 use roadstead_server::{Caller, Right};
 
@@ -20,17 +20,18 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         }
     };
     Some(match command {
-        C::History(it) => it.shown().map_or(Right::RemoveForGood, Right::Pull),
+        C::History(it) if it.forgotten().is_some() => Right::RemoveForGood,
+        C::History(it) => it.shown().map_or(Right::Login, Right::Pull),
+        C::Find(_) => Right::Login,
         C::Restore(arguments) => match &arguments.image {
             Target::Image((image, _)) => Right::Restore(&image.repository),
-            Target::Pattern(_) => Right::Oversee,
+            Target::Pattern(pattern) => Right::RestoreAll(pattern),
         },
         // It would read any directory of the server.
         C::Verify(arguments) if arguments.backup.is_some() => return None,
         C::Token {
             command: TokenCommand::Reviewed | TokenCommand::Logout { .. },
         } => Right::Administer,
-        C::Status | C::Usage(_) | C::Verify(_) => Right::Oversee,
         C::Token { .. } => Right::Tokens,
         C::GarbageCollect(it) if it.dry_run || it.cancel => Right::Oversee,
         // `adopt` gives pushed images up for eviction, which has no undo.
@@ -38,13 +39,24 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         | C::Mirror {
             command: MirrorSubcommand::Adopt { .. },
         } => Right::RemoveForGood,
-        C::Retention { action } => removing(matches!(action, Action::Run { .. })),
+        C::Retention {
+            action: Action::Run { .. },
+        } => Right::RunRetention,
+        C::Retention {
+            action: Action::Restore { images },
+        } if images.is_empty() => Right::SeeSpace,
+        C::Usage(_)
+        | C::Retention {
+            action: Action::Preview,
+        } => Right::SeeSpace,
+        C::Status | C::Verify(_) | C::Retention { .. } => Right::Oversee,
         C::Mirror { command } => removing(matches!(command, MirrorSubcommand::Evict { .. })),
         C::Replication(it) => removing(it.removes()),
         // These read or write files of their machine, or need the cluster's secret.
         C::Serve
         | C::Check(_)
         | C::Htpasswd { .. }
+        | C::Backup(_)
         | C::Export(_)
         | C::Import(_)
         | C::TagReferrers { .. }
@@ -66,6 +78,9 @@ pub(super) fn check(caller: &Caller, command: &C, needed: Right<'_>) -> Result<(
     }
 
     match command {
+        C::History(arguments) if let Some(targets) = arguments.forgotten() => targets
+            .iter()
+            .try_for_each(|target| caller.check(Right::Forget(target.repositories()))),
         C::Retention {
             action: Action::Mark { images },
         } => images
@@ -112,7 +127,7 @@ fn check_mirrored(caller: &Caller, command: &MirrorSubcommand) -> Option<Result<
 pub(super) fn is_for_a_registry(command: &C) -> bool {
     let is_local = matches!(
         command,
-        C::Export(_) | C::Import(_) | C::TagReferrers { .. } | C::Cluster { .. }
+        C::Backup(_) | C::Export(_) | C::Import(_) | C::TagReferrers { .. } | C::Cluster { .. }
     );
     is_local || needed(command).is_some()
 }

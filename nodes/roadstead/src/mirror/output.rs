@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use roadstead_mirror::{
+use roadstead_commands::{
     CachedImage, ImageName, ImageOutcome, ImageResult, MirrorReply, MirrorSpaceStatus,
 };
 use serde_json::json;
@@ -202,7 +202,7 @@ docker.io/library/redis:8           -  not cached  yes";
             images: 12,
             bytes: 1_234_567_890,
             limit,
-            traffic: roadstead_mirror::MirrorTraffic {
+            traffic: roadstead_commands::MirrorTraffic {
                 hits: 940,
                 fetched_bytes: 74_200_000,
                 pulls_remaining: limit.and(Some(76)),

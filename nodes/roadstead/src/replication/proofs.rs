@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use roadstead_commands::ImageName;
 use roadstead_config::{Config, DriverKind};
-use roadstead_mirror::ImageName;
 use roadstead_replication::{Arrival, Fetched, Peer, Report, WantedImage, arrival, loss_record};
 use roadstead_storage_driver::{Driver, MemoryDriver};
 use roadstead_util::{Backoff, counted};

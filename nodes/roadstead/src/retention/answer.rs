@@ -1,6 +1,6 @@
 //! Has a command carried out, prints its replies, and compares the registry's settings with those of the file.
 //!
-//! A registry reads `retention` when it starts. It refuses a run by other settings itself; it restores and marks all the
+//! A registry may have another file, or have refused this one. It refuses a run by other settings itself; it restores and marks all the
 //! same, since that removes nothing.
 
 use std::io;
@@ -27,7 +27,7 @@ use crate::{caller, interruption, progress};
 /// The wait after an interruption. A leader takes a command within 5 s.
 const STOPS_WITHIN: std::time::Duration = std::time::Duration::from_secs(15);
 
-const RESTART: &str = "restart the registry (in a cluster: every node) with this file, or run this command with the registry's file and environment variables";
+const REMEDY: &str = "give the registry (in a cluster: every node) this file and ten seconds to load it, or run this command with the registry's file and environment variables";
 
 type Print<'a> = &'a (dyn Fn(Reply) -> io::Result<()> + Sync);
 
@@ -244,12 +244,12 @@ fn compare(
 
     match command {
         RetentionCommand::Run(_) | RetentionCommand::RunWithDigestOnly(_) => {
-            bail!("nothing was removed: {differs}; {RESTART}")
+            bail!("nothing was removed: {differs}; {REMEDY}")
         }
         RetentionCommand::Mark(_) if is_other_period => {
-            bail!("the images are not marked for this file's period: {differs}; {RESTART}")
+            bail!("the images are not marked for this file's period: {differs}; {REMEDY}")
         }
-        _ => warn(&format!("{differs}; {RESTART}")),
+        _ => warn(&format!("{differs}; {REMEDY}")),
     }
     Ok(())
 }

@@ -54,6 +54,13 @@ pub(super) fn review_notice(rows: &[ListedToken<'_>]) -> Option<String> {
 
 pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
     let day = |at: Option<Timestamp>, absent| or(at.map(|at| Day.of(at)), absent);
+    // A robot without a scope has its rights from the access rules.
+    let scope = |items: &[String], separator| {
+        or(
+            (!items.is_empty()).then(|| items.join(separator)),
+            "by-rules",
+        )
+    };
     Table::of(rows)
         .left("ID", |it| it.id)
         .left("NAME", |it| &it.record.token.name)
@@ -61,8 +68,10 @@ pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
         .left("STATE", |it| it.state)
         .left("EXPIRES", |it| day(it.record.token.expires, "never"))
         .left("LAST USED", |it| day(it.record.last_used, "-"))
-        .left("ACTIONS", |it| it.record.token.actions.join(","))
-        .left("REPOSITORIES", |it| it.record.token.repositories.join(" "))
+        .left("ACTIONS", |it| scope(&it.record.token.actions, ","))
+        .left("REPOSITORIES", |it| {
+            scope(&it.record.token.repositories, " ")
+        })
         .left("CREATED BY", |it| &it.record.token.creator)
         .text()
 }

@@ -82,7 +82,7 @@ pub(super) fn print(report: &VerifyReport, repaired: &[Finding], json: bool) -> 
 }
 
 /// A line, or nothing.
-fn affected(finding: &Finding) -> String {
+pub(crate) fn affected(finding: &Finding) -> String {
     let (named, others) = finding.images.split_at(finding.images.len().min(IMAGES));
     match (named.join(", "), others.len()) {
         (named, _) if named.is_empty() => named,

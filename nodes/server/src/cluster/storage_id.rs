@@ -54,6 +54,7 @@ pub(super) async fn cluster_view(remote: &RemoteMetadata) -> Result<ClusterView>
 
 /// Fails if the cluster has served another storage. Read `found` after `view`: the first node may be writing the id.
 pub fn check(config: &Config, view: &ClusterView, found: Option<&str>) -> Result<()> {
+    identity::refuse_unfinished(found)?;
     let Some(id) = &view.storage else {
         // A new cluster, or one after a recovery. This machine may have served the storage before.
         return RememberedStorage::load(config)?.check(found);

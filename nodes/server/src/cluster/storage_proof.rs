@@ -144,7 +144,7 @@ impl StorageProof {
     /// Answers joining nodes until the process ends.
     pub(super) async fn answer(self, wakeup: Wakeup) {
         let (began, mut is_clean, mut wakeups) = (Instant::now(), false, wakeup.subscribe());
-        let is_directory = self.store.name() == "filesystem";
+        let is_directory = self.store.kind().is_directory();
         loop {
             if !is_clean {
                 is_clean = self.remove_leftovers().await.is_ok();

@@ -1,5 +1,5 @@
 //! Settings that have changed in the file, and wait for a restart of the process. They are a problem: the operator believes that
-//! a quota or an immutable tag protects something.
+//! they apply.
 
 use anyhow::{Context as _, Result, anyhow};
 use roadstead_config::{Config, Secret, WrittenSettings, registry_variables};
@@ -74,7 +74,7 @@ impl PendingRestart {
         if self.alarm.raise(Problem::warning(KIND, sentence)) {
             tracing::warn!(
                 settings = changes.join(", "),
-                "the configuration has changed: only a registry's access rules are reloaded, other settings take effect after a restart"
+                "the configuration has changed: a registry reloads only access rules, quotas, immutable tags and retention; other settings take effect after a restart"
             );
         }
         Ok(())

@@ -1,13 +1,15 @@
 //! Renews the claim on the storage while the process serves.
 
+use std::mem;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use roadstead_storage_driver::claim::Claim;
 use roadstead_util::Supervisor;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::storage::{self, OpenStorage, RootLock};
+use crate::storage::{self, OpenStorage, RootLock, Tenure};
 
 /// The lock and the claim that keep other servers off the storage.
 pub(super) struct HeldStorage {
@@ -19,7 +21,7 @@ pub(super) struct HeldStorage {
 impl HeldStorage {
     pub(super) fn keep(store: &mut OpenStorage, drain: CancellationToken) -> Self {
         let renewal = Supervisor::default();
-        let renewing = renew(store, drain, renewal.stop.clone());
+        let renewing = renew(mem::take(&mut store.tenure), drain, renewal.stop.clone());
         Self {
             _lock: store.lock.take(),
             ended: renewal.spawn_graceful("storage claim", renewing),
@@ -36,42 +38,48 @@ impl HeldStorage {
 
 /// Renews the storage's claim, if and as soon as there is one, until `stop`: cancel that after the last write. Begins the
 /// drain if another registry takes over the storage, and then returns a failure.
-fn renew(
-    store: &mut OpenStorage,
-    drain: CancellationToken,
-    stop: CancellationToken,
-) -> impl Future<Output = ExitCode> + use<> {
-    // The claim of a node is not released, since the other nodes hold it, too.
-    let of_node = store.node.as_mut().and_then(|node| node.claim.take());
-    let given_up = store.node.as_ref().map(|node| node.claim_given_up.clone());
-    let (mut own, postponed) = (store.claim.clone(), store.postponed.take());
-    async move {
-        let keeping = Box::pin(async {
-            let claim = match (of_node, postponed) {
-                (Some(claimed), _) => claimed.await.ok()?,
-                (None, Some(claiming)) => {
-                    match claiming.await.unwrap_or_else(|lost| Err(lost.into())) {
-                        Ok(claim) => own.get_or_insert(claim?).clone(),
-                        Err(refusal) => return Some(format!("{refusal:#}")),
-                    }
-                }
-                (None, None) => own.clone()?,
-            };
-            let lost = given_up
-                .unwrap_or_default()
-                .run_until_cancelled_owned(claim.keep())
-                .await?;
-            Some(format!("the storage {lost}"))
-        });
-        if let Some(Some(lost)) = stop.run_until_cancelled(keeping).await {
-            tracing::error!("{lost}: stopping without further writes");
-            drain.cancel();
-            return ExitCode::FAILURE;
-        }
-        stop.cancelled().await;
-        if let Some(claim) = own {
-            storage::release(claim).await;
-        }
-        ExitCode::SUCCESS
+async fn renew(tenure: Tenure, drain: CancellationToken, stop: CancellationToken) -> ExitCode {
+    let mut to_release = None;
+    let keeping = Box::pin(keep(tenure, &drain, &mut to_release));
+
+    // A claim that is at hand must be seen before a stop, or it would not be released.
+    let lost = tokio::select! {
+        biased;
+        Some(lost) = keeping => Some(lost),
+        () = stop.cancelled() => None,
+    };
+    if let Some(lost) = lost {
+        tracing::error!("{lost}: stopping without further writes");
+        drain.cancel();
+        return ExitCode::FAILURE;
     }
+
+    if let Some(claim) = to_release {
+        storage::release(claim).await;
+    }
+    ExitCode::SUCCESS
+}
+
+/// Returns why the claim was refused or lost, or `None` if there is nothing to renew.
+async fn keep(
+    tenure: Tenure,
+    drain: &CancellationToken,
+    to_release: &mut Option<Claim>,
+) -> Option<String> {
+    let lost = match tenure {
+        Tenure::Unwritable(root) => {
+            let waiting = storage::unwritable::restart_when_writable(root, drain.clone());
+            drain.run_until_cancelled(waiting).await;
+            return None;
+        }
+        Tenure::Shared { claim, given_up } => {
+            let claim = claim.await.ok()?;
+            given_up.run_until_cancelled(claim.keep()).await?
+        }
+        own => match own.claim().await {
+            Ok(claim) => to_release.insert(claim?).clone().keep().await,
+            Err(refusal) => return Some(format!("{refusal:#}")),
+        },
+    };
+    Some(format!("the storage {lost}"))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, Turn};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, Turn};
 use roadstead_config::UploadPurging;
 use roadstead_content::Content;
 use roadstead_util::Worker;
@@ -55,6 +55,7 @@ impl UploadPurge {
 
 impl Job for UploadPurge {
     const NAME: &str = "upload purge";
+    const NEEDS: Needs = Needs::Writes;
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -62,10 +63,6 @@ impl Job for UploadPurge {
             stored_as: Some("upload-purge"),
             ..Schedule::every(Some(self.settings.interval))
         }
-    }
-
-    fn is_paused(&self) -> bool {
-        self.content.backend.is_read_only()
     }
 
     async fn woken(&mut self) {

@@ -21,6 +21,7 @@ use roadstead_listen::Listener;
 use roadstead_metadata_client::BUDGET;
 use roadstead_storage_driver::layout::own::NODE_ADDRESSES;
 use roadstead_storage_driver::{Driver, Put};
+use roadstead_storage_state::Writes;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_util::system_clock;
 
@@ -146,15 +147,16 @@ fn settings(config: &Config) -> GatewaySettings {
 }
 
 fn ability(backend: &Backend, health: &Health) -> PushAbility {
-    let is_postponed = backend.store.health().is_start_postponed();
-    if backend.is_read_only() || backend.health().auth_status.superseded_for().is_some() {
-        PushAbility::SwitchedOff
-    } else if !backend.lease.is_held() || is_postponed || health.is_degraded() {
-        PushAbility::Unable
-    } else if backend.push_refusal().is_some() {
-        PushAbility::Doubtful
-    } else {
-        PushAbility::Able
+    if backend.health().auth_status.superseded_for().is_some() {
+        return PushAbility::SwitchedOff;
+    }
+    match backend.storage.writes() {
+        Writes::SwitchedOff => PushAbility::SwitchedOff,
+        Writes::Unclaimed | Writes::NoLease | Writes::Outage => PushAbility::Unable,
+        // The configured check of the bucket may fail, too.
+        _ if health.is_degraded() => PushAbility::Unable,
+        Writes::OnlyRemovals => PushAbility::Doubtful,
+        Writes::All => PushAbility::Able,
     }
 }
 
@@ -162,9 +164,8 @@ fn ability(backend: &Backend, health: &Health) -> PushAbility {
 async fn keep_address(backend: Backend, address: String) {
     let mut written_epoch = None;
     loop {
-        let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
         if let Some(epoch) = backend.lease.epoch()
-            && may_write
+            && backend.storage.writes().are_tried()
             && written_epoch != Some(epoch)
         {
             match write_address(&backend, epoch, &address).await {

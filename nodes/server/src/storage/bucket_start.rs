@@ -235,7 +235,8 @@ fn fingerprint(config: &Config, writers: Writers) -> String {
                 .credentials
                 .iter()
                 .filter(|it| it.session_token.is_none());
-            let keys = keys.flat_map(|it| [it.access_key.expose(), it.secret_key.expose()]);
+            let keys = keys.flat_map(|it| [&it.access_key, &it.secret_key]);
+            let keys = keys.filter_map(|key| Some(key.written()?.expose()));
             ["s3", &s3.bucket, &s3.root]
                 .into_iter()
                 .chain(place)

@@ -54,6 +54,16 @@ pub(crate) fn parse(content: &[u8]) -> String {
     id.escape_debug().collect()
 }
 
+/// Fails for the id of a storage that a restore has filled only in part: it would look like a sound one with fewer images.
+pub fn refuse_unfinished(id: Option<&str>) -> Result<()> {
+    if id == Some(own::UNFINISHED_RESTORE) {
+        bail!(
+            "storage: a restore into this storage has not ended; repeat `roadstead backup --restore`"
+        );
+    }
+    Ok(())
+}
+
 /// Says how a storage with this id differs from the expected one.
 pub(crate) fn difference(found: Option<&str>) -> &'static str {
     match found {
@@ -91,6 +101,7 @@ impl RememberedStorage {
 
     /// Fails if the service has served a storage with another id than `found`.
     pub fn check(&self, found: Option<&str>) -> Result<()> {
+        refuse_unfinished(found)?;
         let (Some(file), Some(id)) = (&self.file, &self.id) else {
             return Ok(());
         };
@@ -124,22 +135,26 @@ impl RememberedStorage {
 
     /// Gives the storage of a single registry an id if it has none, and remembers that of a storage with images. Call it with
     /// the lock or the claim.
-    pub(super) async fn adopt(&self, store: &dyn Driver) {
+    pub(super) async fn adopt(&self, store: &dyn Driver) -> Result<()> {
         // The storage has shown this id already.
         if !self.is_empty() {
-            return;
+            return Ok(());
         }
 
         match read_or_create(store).await.unless_refused() {
-            Ok(Some(id)) if self.file.is_some() && may_have_images(store).await => {
-                self.remember(&id);
+            Ok(Some(id)) => {
+                refuse_unfinished(Some(&id))?;
+                if self.file.is_some() && may_have_images(store).await {
+                    self.remember(&id);
+                }
             }
             // A full storage gets its id later.
-            Ok(_) => {}
+            Ok(None) => {}
             Err(error) => {
                 tracing::warn!(%error, "could not write the id of the storage; the next start tries again");
             }
         }
+        Ok(())
     }
 
     /// A failure stops no server. A container whose own files are read-only has no state directory, which needs no warning.

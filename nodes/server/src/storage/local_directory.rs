@@ -132,7 +132,7 @@ pub(crate) fn is_shared(config: &Config, directory: &Path) -> bool {
 }
 
 /// Without symbolic links, as far as the path exists.
-fn resolved(path: &Path) -> PathBuf {
+pub fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_no_working_directory| path.to_owned());
     let real = |above: &Path| {
         Some(

@@ -32,6 +32,12 @@ pub struct RootLock {
 impl RootLock {
     /// For a single registry.
     pub(super) fn alone(root: &Path) -> Result<Self> {
+        create_reserve(root);
+        Self::for_copy(root)
+    }
+
+    /// For a backup or a restore, which leave no reserve of disk space.
+    pub(super) fn for_copy(root: &Path) -> Result<Self> {
         Self::take(root, File::try_lock, InUse::root)
     }
 
@@ -39,6 +45,7 @@ impl RootLock {
     pub(super) async fn shared(root: &Path, waits: bool) -> Result<Self> {
         let failures = FailureStreak::default();
         loop {
+            create_reserve(root);
             match Self::take(root, File::try_lock_shared, served_alone) {
                 Err(error) if waits && error.is::<InUse>() => {}
                 locked => return locked,
@@ -58,8 +65,6 @@ impl RootLock {
         let path = roadstead_storage_driver::home(root).join(FILE);
         let location = || format!("storage.filesystem.rootdirectory: {}", path.display());
         let reserve = Reserve::beside(&path);
-        // With the directory of the file.
-        reserve.create();
         let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(false);
         let locked_root = File::open(root).ok().map(|root| (lock(&root), root));
@@ -94,6 +99,11 @@ impl RootLock {
             _root: locked_root.map(|(_, root)| root),
         })
     }
+}
+
+/// With the directory of the lock file.
+fn create_reserve(root: &Path) {
+    Reserve::beside(&roadstead_storage_driver::home(root).join(FILE)).create();
 }
 
 fn served_alone(root: &Path) -> InUse {

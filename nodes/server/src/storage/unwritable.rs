@@ -13,7 +13,7 @@ use roadstead_storage_driver::{FilesystemDriver, StoreError, home, layout};
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
-use super::{OpenStorage, RootLock, SESSIONS, full};
+use super::{OpenStorage, RootLock, SESSIONS, Tenure, full};
 
 /// Two checks in a row have to pass, since a `chown -R` takes a moment.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
@@ -67,7 +67,7 @@ pub(super) fn for_pulls(
     Ok(OpenStorage {
         lock: Some(lock),
         claim_lease: Some(lease),
-        unwritable_root: Some(root.to_owned()),
+        tenure: Tenure::Unwritable(root.to_owned()),
         ..OpenStorage::with_local_log(driver, metadata, None)
     })
 }

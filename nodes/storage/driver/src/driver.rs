@@ -17,7 +17,7 @@ pub use fenced::{
     StillAllowed,
 };
 pub use files::{
-    ByteStream, DirectoryEntry, FileContent, FileStore, OpenFile, Put, Stat, UrlMethod,
+    ByteStream, DirectoryEntry, FileContent, FileStore, OpenFile, Put, Stat, StoreKind, UrlMethod,
 };
 pub use uploads::{PublishAttempt, PublishOutcome, StagedUpload, UploadStore, UploadWriter};
 

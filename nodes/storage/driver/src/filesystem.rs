@@ -13,6 +13,7 @@ mod file;
 mod home;
 mod listings;
 mod stage;
+mod times;
 mod tree;
 mod upload_store;
 mod waiting;
@@ -28,11 +29,12 @@ use roadstead_oci::Digest;
 use roadstead_util::Clock;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
-use crate::{DiskSpace, StoreError, StorePath};
+use crate::{DiskSpace, StoreError, StoreKind, StorePath};
 pub use cached::read as read_cached;
 use file::FileObject;
 pub use file::{drop_cached_pages, local_content};
 pub use home::{home, possible_homes};
+pub use times::set_times;
 use tree::Tree;
 pub use tree::{OpenRootError, unwritable_directories};
 use write_threads::WriteSize;
@@ -126,6 +128,10 @@ fn cut_off(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StoreE
 impl FileStore for FilesystemDriver {
     fn name(&self) -> &'static str {
         "filesystem"
+    }
+
+    fn kind(&self) -> StoreKind {
+        StoreKind::Directory
     }
 
     async fn disk_space(&self) -> Option<DiskSpace> {

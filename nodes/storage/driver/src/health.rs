@@ -49,10 +49,6 @@ impl StoreHealth {
         })))
     }
 
-    pub fn has_breaker(&self) -> bool {
-        self.0.is_some()
-    }
-
     /// Whether the store fails or hangs as a whole. Single requests also fail while this is false.
     pub fn is_failing(&self) -> bool {
         let shared = self.0.as_ref();

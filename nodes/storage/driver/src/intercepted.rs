@@ -16,7 +16,7 @@ use crate::driver::{
 };
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
 use crate::listed_tree::ListedDirectory;
-use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
+use crate::{DiskSpace, StoreError, StoreHealth, StoreKind, StorePath};
 
 /// A driver that passes each call through an interceptor.
 #[derive(Debug)]
@@ -131,6 +131,10 @@ impl<I: Interceptor, D: AsDriver> Intercepted<I, D> {
 impl<I: Interceptor, D: AsDriver> FileStore for Intercepted<I, D> {
     fn name(&self) -> &'static str {
         self.driver().name()
+    }
+
+    fn kind(&self) -> StoreKind {
+        self.driver().kind()
     }
 
     fn health(&self) -> StoreHealth {

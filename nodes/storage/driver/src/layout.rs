@@ -139,6 +139,44 @@ pub fn tag_index(name: &Name, tag: &Tag, digest: &Digest) -> StorePath {
     link_in(&by_digest(&tag_indexes(name, tag), digest))
 }
 
+/// What the path of a file in a repository stands for. Its names need not be valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkPath<'a> {
+    Layer,
+    Manifest {
+        repository: &'a str,
+        algorithm: &'a str,
+        hex: &'a str,
+    },
+    Tag {
+        repository: &'a str,
+        tag: &'a str,
+    },
+    /// Such as a former image of a tag.
+    Other,
+}
+
+impl<'a> LinkPath<'a> {
+    /// `None` outside of the repositories.
+    pub fn of(path: &'a StorePath) -> Option<Self> {
+        let below = path
+            .as_str()
+            .strip_prefix(REPOSITORIES)?
+            .strip_prefix('/')?;
+        let (repository, rest) = below.split_once("/_")?;
+        Some(match rest.split('/').collect::<Vec<_>>()[..] {
+            ["layers", ..] => Self::Layer,
+            ["manifests", "revisions", algorithm, hex, "link"] => Self::Manifest {
+                repository,
+                algorithm,
+                hex,
+            },
+            ["manifests", "tags", tag, "current", "link"] => Self::Tag { repository, tag },
+            _ => Self::Other,
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ pub mod budget;
 pub mod claim;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
+mod copier;
 mod disk_space;
 mod driver;
 mod error;
@@ -22,17 +23,19 @@ mod pieces;
 mod rate_limiter;
 mod records;
 
+pub use copier::BlobCopier;
 pub use disk_space::DiskSpace;
 pub use driver::{
     BulkReads, ByteStream, DirectoryEntry, Driver, Existing, Expected, FencedPut, FencedWrites,
     FencingToken, FileContent, FileStore, FileVersion, IsHeld, OpenFile, PublishAttempt,
     PublishOutcome, Put, RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload,
-    Stat, StillAllowed, TreeFile, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod,
+    Stat, StillAllowed, StoreKind, TreeFile, TreePage, TreePosition, UploadStore, UploadWriter,
+    UrlMethod,
 };
 pub use error::StoreError;
 pub use filesystem::{
     FilesystemDriver, OpenRootError, drop_cached_pages, home, local_content, possible_homes,
-    read_cached, unwritable_directories,
+    read_cached, set_times, unwritable_directories,
 };
 pub use health::{StoreHealth, StoreOutage};
 pub use intercepted::{AsDriver, Intercepted};

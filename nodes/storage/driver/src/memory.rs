@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::driver::{
     ByteStream, DirectoryEntry, FileContent, FileStore, FileVersion, OpenFile, Put, Stat,
 };
-use crate::{StoreError, StorePath};
+use crate::{StoreError, StoreKind, StorePath};
 
 /// A store in this process's memory.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -150,6 +150,10 @@ fn under(directory: &StorePath) -> String {
 impl FileStore for MemoryDriver {
     fn name(&self) -> &'static str {
         "inmemory"
+    }
+
+    fn kind(&self) -> StoreKind {
+        StoreKind::Memory
     }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {

@@ -95,7 +95,7 @@ impl dyn Driver + '_ {
     /// Reads the first link of the first repository in a bucket, which may fail for images and work for these records.
     pub async fn check_image_reads(&self) -> Result<(), StoreError> {
         let root = crate::layout::repositories();
-        if self.health().has_breaker()
+        if self.kind().is_bucket()
             && let Some(page) = self.list_tree_page(&root, TreePosition::AnyFile).await?
             && let Some(link) = page
                 .files

@@ -11,7 +11,8 @@ use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, IsHeld, OpenFile, Optional as _, PublishAttempt, PublishOutcome, Put,
     RemovalOutcome, ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError,
-    StoreHealth, StorePath, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod, budget,
+    StoreHealth, StoreKind, StorePath, TreePage, TreePosition, UploadStore, UploadWriter,
+    UrlMethod, budget,
 };
 use roadstead_util::spawn_worker;
 
@@ -135,6 +136,10 @@ impl ObjectDriver {
 impl FileStore for ObjectDriver {
     fn name(&self) -> &'static str {
         self.service.bucket().profile.name
+    }
+
+    fn kind(&self) -> StoreKind {
+        StoreKind::Bucket
     }
 
     fn health(&self) -> StoreHealth {

@@ -22,7 +22,7 @@ use roadstead_http_client::{NoSystemCertificates, TlsTrust};
 use roadstead_objects::{ObjectDriver, StoreConnection};
 use roadstead_pem::FileError;
 
-use crate::credentials::RenewedCredentials;
+use crate::credentials::{RenewedCredentials, configured};
 use crate::http::Http;
 use crate::service::S3Service;
 
@@ -138,15 +138,8 @@ async fn config(
     let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
     let mut endpoint = settings.endpoint.clone();
     let (config, source) = if let Some(keys) = &settings.credentials {
-        let given = aws_credential_types::Credentials::new(
-            keys.access_key.expose(),
-            keys.secret_key.expose(),
-            keys.session_token
-                .as_ref()
-                .map(|token| token.expose().to_owned()),
-            None,
-            "configuration",
-        );
+        let keys = keys.clone();
+        let given = provide_credentials_fn(move || configured(keys.clone()));
         let config = Builder::new().behavior_version(BehaviorVersion::latest());
         (config.region(region), SharedCredentialsProvider::new(given))
     } else {

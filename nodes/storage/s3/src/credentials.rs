@@ -10,6 +10,8 @@ use aws_credential_types::provider::{
     ProvideCredentials, Result, SharedCredentialsProvider, future,
 };
 use parking_lot::Mutex;
+use roadstead_config::{S3Credentials, SecretSource};
+use roadstead_http_client::read_secret;
 use roadstead_util::system_clock;
 use tokio::time::Instant;
 
@@ -88,6 +90,25 @@ impl ProvideCredentials for RenewedCredentials {
     {
         future::ProvideCredentials::new(self.current())
     }
+}
+
+/// The keys of the configuration, or those that its files have now.
+pub(crate) async fn configured(keys: S3Credentials) -> Result {
+    let read = async |source: SecretSource| match source {
+        SecretSource::Written(key) => Ok(key.expose().to_owned()),
+        SecretSource::File(path) => {
+            let read = read_secret(&path).await;
+            read.map_err(CredentialsError::invalid_configuration)
+        }
+    };
+
+    Ok(Credentials::new(
+        read(keys.access_key).await?,
+        read(keys.secret_key).await?,
+        keys.session_token.map(|token| token.expose().to_owned()),
+        None,
+        "configuration",
+    ))
 }
 
 pub(crate) fn time_left(credentials: &Credentials) -> Duration {

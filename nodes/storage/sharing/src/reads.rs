@@ -78,7 +78,7 @@ impl SharedReads {
     }
 
     /// Whether reads are shared. If not, generations are not needed.
-    pub fn is_shared(&self) -> bool {
+    fn is_shared(&self) -> bool {
         self.sharing.is_some()
     }
 

@@ -1,5 +1,6 @@
 //! Retention and quotas.
 
+use super::labels::labels;
 use super::registration::{Counter, Counters, Gauge, Gauges, add, gauge_value, metric_group, set};
 
 metric_group! {
@@ -46,6 +47,12 @@ impl RetentionMetrics {
         set(&self.limit, prefix, limit);
         // An alert sees the first refusal only as an increase from 0.
         add(&self.refusals, prefix, 0);
+    }
+
+    pub fn remove_quota(&self, prefix: &str) {
+        let prefix = labels(&[("prefix", prefix)]);
+        self.used.remove(&prefix);
+        self.limit.remove(&prefix);
     }
 
     pub fn quota_refused(&self, prefix: &str) {

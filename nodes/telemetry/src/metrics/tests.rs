@@ -29,6 +29,8 @@ fn all_observed() -> Metrics {
     metrics.set_problem("retention", 1);
     metrics.retention().set_quota("team/", 1, 2);
     metrics.retention().quota_refused("team/");
+    metrics.namespaces().replace([("team/".to_owned(), 1, 2)]);
+    metrics.tokens().set_next_expiry(Some(1), None);
     drop(metrics.http_started(Handler::Base));
     let finished = CompletedRequest {
         status: 200,

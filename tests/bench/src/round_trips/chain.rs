@@ -24,7 +24,7 @@ const PERIODIC: &[&str] = &[
 ];
 
 /// A push writes these records. Their compaction lists, reads and deletes them.
-const HISTORY: &[&str] = &["journal", "replication/notes"];
+const HISTORY: &[&str] = &["intents", "journal", "replication/notes"];
 
 /// Whether the request with this first line belongs to Roadstead's background work.
 pub(super) fn is_periodic(line: &str) -> bool {

@@ -77,7 +77,8 @@ fn only_a_token_with_the_action_admin_administers() {
     }
 
     let partial = "token create team --repositories=team/** --actions=admin --expires=1h";
-    assert_fails(with_token(&guarded, &robot, partial), "whole registry");
+    let of_team = with_token(&guarded, &robot, partial).ok().text();
+    assert_denied(with_token(&guarded, &of_team, "status"), "whole registry");
 
     let ann = Laptop::of("ann", &registry.url());
     assert_fails(
@@ -109,7 +110,7 @@ fn a_token_administers_only_while_its_owner_does() {
 }
 
 #[test]
-fn a_rule_cannot_name_an_administrator_of_a_part_or_without_a_login() {
+fn a_rule_cannot_name_an_administrator_without_a_login() {
     let guarded = guarded(&["root", "ann", "bob"], &RULES.replace("['*']", "[admin]"));
     Laptop::of("root", &guarded.registry.url())
         .run("status")
@@ -117,14 +118,9 @@ fn a_rule_cannot_name_an_administrator_of_a_part_or_without_a_login() {
 
     let valid = std::fs::read_to_string(guarded.registry.config()).unwrap();
     let file = guarded.home.path().join("changed.yml");
-    for (from, to, reason) in [
-        ("['**']", "['team/**']", "whole registry"),
-        ("users: [root]", "anonymous: true", "needs a login"),
-    ] {
-        std::fs::write(&file, valid.replace(from, to)).unwrap();
-        let printed = command().arg("check").arg(&file).fails().printed();
-        assert!(printed.contains(reason), "{printed}");
-    }
+    std::fs::write(&file, valid.replace("users: [root]", "anonymous: true")).unwrap();
+    let printed = command().arg("check").arg(&file).fails().printed();
+    assert!(printed.contains("needs a login"), "{printed}");
 
     std::fs::write(&file, valid.replace("[root]", "['*']")).unwrap();
     let printed = command().arg("check").arg(&file).ok().printed();

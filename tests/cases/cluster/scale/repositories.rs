@@ -130,7 +130,15 @@ fn cost_few_requests(nodes: usize) {
     command().args(["status", "--config"]).arg(&config).output();
     check(&of_commands, "requests of `status`", &[""], 11);
 
-    of_nodes.seen();
+    // That search lists the tags of each repository, a minute after the start.
+    let mut searched = 0;
+    wait_until("missing tags were searched for", DEADLINE * 2, || {
+        let requests = of_nodes.seen().into_iter();
+        searched += requests
+            .filter(|it| it.ends_with("_manifests%2Ftags%2F"))
+            .count() as u64;
+        searched >= REPOSITORIES
+    });
     command()
         .args(["garbage-collect", "--now", "-m"])
         .arg(&config)

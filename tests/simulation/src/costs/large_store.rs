@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use roadstead_content::{Journal, UsageCounter};
+use roadstead_journal::Journal;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_quotas::UsageCounter;
 use roadstead_storage_driver::{StorePath, layout};
 use serde_json::json;
 use tokio::time::sleep;

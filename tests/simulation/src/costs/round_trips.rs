@@ -50,7 +50,7 @@ const PERIODIC: &[&str] = &[
 ];
 
 /// A push writes these records. Their compaction lists, reads and deletes them.
-const HISTORY: &[&str] = &["journal", "replication/notes"];
+const HISTORY: &[&str] = &["intents", "journal", "replication/notes"];
 
 /// Prints a line for each figure.
 pub(crate) async fn run(nodes: u16) {

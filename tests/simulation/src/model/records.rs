@@ -35,7 +35,10 @@ impl Model {
                 Change::Push { .. } if !self.restorations.contains(number) => true,
                 // A restoration of the present image sends nothing.
                 Change::Push { .. } => !self.may_change_nothing(attempt) && !is_contended(),
-                // A gateway confirms a deletion whose first attempt may have lost its record.
+                // A gateway confirms a repeated deletion that finds nothing, whether or not its first attempt has deleted it.
+                Change::DeleteTag(_) if self.may_be_repeated(attempt.span) => {
+                    !self.was_full && !self.may_change_nothing(attempt) && !is_contended()
+                }
                 Change::DeleteTag(_) | Change::DeleteImage(_) => {
                     !self.may_be_repeated(attempt.span)
                 }

@@ -1,4 +1,4 @@
-//! Runs the cases of a sweep, and compares their violations with the known ones.
+//! Runs the cases of a sweep, and prints their violations.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,10 @@ use crate::settings::SetUp;
 use crate::storage::traffic::StepFailure;
 use crate::sweep::{SweepCase, SweptChange};
 
-const KNOWN_FAULTS: &str = include_str!("../../known-faults.txt");
-
 /// With one seed, each case repeats the requests of the case without a failure, up to its step.
 const SEED: u64 = 0;
 
-/// Returns whether the violations are exactly the known ones.
+/// Returns whether all promises hold.
 pub(super) async fn sweep(
     runner: &Runner,
     set_up: Option<SetUp>,
@@ -30,13 +28,13 @@ pub(super) async fn sweep(
         changes
     };
 
-    let mut is_as_known = true;
+    let mut all_hold = true;
     for &set_up in set_ups.filter(|one| set_up.is_none_or(|chosen| chosen == **one)) {
         for &change in changes {
-            is_as_known &= sweep_one(runner, set_up, change).await?;
+            all_hold &= sweep_one(runner, set_up, change).await?;
         }
     }
-    Ok(is_as_known)
+    Ok(all_hold)
 }
 
 async fn sweep_one(runner: &Runner, set_up: SetUp, change: SweptChange) -> Result<bool> {
@@ -79,32 +77,15 @@ async fn sweep_one(runner: &Runner, set_up: SetUp, change: SweptChange) -> Resul
         found.entry(fault).or_insert(case);
     }
 
-    let mut is_as_known = true;
-    let known = KNOWN_FAULTS
-        .lines()
-        .filter(|line| line.starts_with(&format!("{subject},")));
-    let known: Vec<&str> = known.collect();
-    for fault in known.iter().filter(|fault| !found.contains_key(**fault)) {
-        println!("NO LONGER FOUND, so remove it from known-faults.txt: {fault}");
-        is_as_known = false;
-    }
-    for (fault, case) in found
-        .iter()
-        .filter(|(fault, _)| !known.contains(&fault.as_str()))
-    {
+    for (fault, case) in &found {
         let arguments = arguments(*case).join(" ");
         println!(
-            "NEW: {fault}\n  to repeat it: tests/simulation/run --seed {SEED} --show requests {arguments}"
+            "{fault}\n  to repeat it: tests/simulation/run --seed {SEED} --show requests {arguments}"
         );
-        is_as_known = false;
     }
 
-    println!(
-        "{subject}: {} steps, {} known faults",
-        steps.len(),
-        known.len()
-    );
-    Ok(is_as_known)
+    println!("{subject}: {} steps, {} faults", steps.len(), found.len());
+    Ok(found.is_empty())
 }
 
 fn arguments(case: SweepCase) -> [String; 4] {

@@ -36,6 +36,7 @@ fn notifications() {
         name: "alistener".to_owned(),
         url: url("https://my.listener.example/event"),
         headers: authorization("Bearer hunter2"),
+        header_files: Vec::new(),
         timeout: Duration::from_millis(500),
         threshold: 5,
         backoff: Duration::from_secs(2),
@@ -50,6 +51,7 @@ fn notifications() {
         name: "http://...@other.example/".to_owned(),
         url: url("http://me:hunter3@other.example/"),
         headers: Vec::new(),
+        header_files: Vec::new(),
         timeout: Duration::from_secs(1),
         threshold: 10,
         backoff: Duration::from_secs(1),
@@ -112,7 +114,7 @@ fn proxy() {
         remote_url: url("https://registry-1.docker.io"),
         credentials: MirrorCredentials::Password {
             username: "me".to_owned(),
-            password: Secret::from("hunter2".to_owned()),
+            password: Secret::from("hunter2".to_owned()).into(),
         },
         repositories: Vec::new(),
         anonymous: AnonymousPulls::All,
@@ -157,7 +159,7 @@ fn mirrors() {
         MirrorSettings {
             credentials: MirrorCredentials::Password {
                 username: "me".to_owned(),
-                password: Secret::from("hunter2".to_owned()),
+                password: Secret::from("hunter2".to_owned()).into(),
             },
             freshness: Duration::from_mins(10),
             max_size: Some(50_000_000_000),

@@ -73,8 +73,8 @@ fn s3() {
         force_path_style: true,
         root: "registry".to_owned(),
         credentials: Some(S3Credentials {
-            access_key: secret("AKIAEXAMPLE"),
-            secret_key: secret("hunter2"),
+            access_key: secret("AKIAEXAMPLE").into(),
+            secret_key: secret("hunter2").into(),
             session_token: Some(secret("hunter3")),
         }),
         skip_verify: false,

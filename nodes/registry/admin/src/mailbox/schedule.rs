@@ -27,7 +27,7 @@ pub(super) struct CheckSchedule {
 impl CheckSchedule {
     pub(super) fn new(backend: &Backend, interval: Duration, mirrors: bool) -> Self {
         Self {
-            lists: mirrors && !backend.is_on_bucket(),
+            lists: mirrors && !backend.store.kind().is_bucket(),
             wakeups: backend.wakeup().subscribe(),
             backend: backend.clone(),
             interval,

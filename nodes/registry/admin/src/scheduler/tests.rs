@@ -17,6 +17,7 @@ struct TestJob {
 
 impl Job for TestJob {
     const NAME: &str = "test";
+    const NEEDS: Needs = Needs::Nothing;
 
     fn schedule(&self) -> Schedule {
         Schedule {

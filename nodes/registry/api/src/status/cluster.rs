@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use roadstead_commands::MirrorSpaceStatus;
 use roadstead_config::Config;
 use roadstead_metadata_client::{
     AdminError, CLOCKS_APART, Certificate, Member, NodeId, Nodes, SettingChanges, StatusResponse,
     Timestamp, decode_nodes,
 };
-use roadstead_mirror::MirrorSpaceStatus;
 
 use crate::cluster_state::{ClusterState, NodeStatus, StoredReports};
 

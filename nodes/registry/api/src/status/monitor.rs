@@ -84,7 +84,7 @@ impl Monitor {
 
             *self.of_cluster.lock() = cluster.problems();
             if may_share_a_write_fault(&cluster.state.nodes) {
-                backend.health().refusals.request_test();
+                backend.storage.refusals.request_test();
             }
             users.log(&cluster.state.nodes, &backend.config.auth);
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_content::PushRefusal;
+use roadstead_storage_state::PushRefusal;
 use roadstead_util::{Problem, Severity};
 
 use crate::cluster_state::{ClusterState, NodeFault, NodeStatus};
@@ -38,8 +38,8 @@ pub(super) fn of_service(state: &ClusterState, is_led: bool) -> Vec<Problem> {
         problems.push(Problem::outage("storage", sentence));
     }
     if let Some(first) = refusing.first() {
-        let mut reported = first.announced.report.problems.iter();
-        let refusal = reported.find(|sentence| sentence.starts_with(PushRefusal::SENTENCE));
+        let details = &first.announced.details;
+        let refusal = details.sentences_of(PushRefusal::KIND).next();
         let refusal = refusal.map_or(PushRefusal::SENTENCE, String::as_str);
         problems.push(Problem::outage(
             "storage",
@@ -79,11 +79,18 @@ fn failed_requests(state: &ClusterState) -> Option<Problem> {
 pub(super) fn reported(nodes: &[NodeStatus]) -> Vec<Problem> {
     let mut reporters: BTreeMap<&str, Vec<&NodeStatus>> = BTreeMap::new();
     for node in nodes {
+        // A refusal of writes counts as an outage of the service.
+        let refusals: Vec<_> = node
+            .announced
+            .details
+            .sentences_of(PushRefusal::KIND)
+            .collect();
         for sentence in &node.announced.report.problems {
-            reporters.entry(sentence).or_default().push(node);
+            if !refusals.contains(&sentence) {
+                reporters.entry(sentence).or_default().push(node);
+            }
         }
     }
-    reporters.retain(|sentence, _| !sentence.starts_with(PushRefusal::SENTENCE));
 
     let mut problems = Vec::new();
     for (sentence, having) in reporters {

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_config::Config;
-use roadstead_content::{DamageRecords, Journal, MissingTags, PushRefusal, mirror_scope};
+use roadstead_content::DamageRecords;
+use roadstead_journal::{Journal, MissingTags};
 use roadstead_metadata_client::{CollectionState, Metadata, Timestamp, Unavailable};
 use roadstead_replication::{SiteReport, SiteStatus};
+use roadstead_repository::mirror_scope;
 use roadstead_retention::{Retention, retention_differences};
 use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{DiskSpace, Driver, StoreError};
+use roadstead_storage_state::PushRefusal;
 use roadstead_util::{Age, PendingWrites, Problem, counted, format_size};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -60,7 +63,7 @@ impl Status {
 
         let is_cluster = !backend.lease.is_single_registry();
         Box::pin(observe(
-            &backend.config,
+            &api.registry.policy(),
             &*backend.metadata,
             is_cluster,
             store,
@@ -305,7 +308,7 @@ async fn unnoticed_write_fault(store: &dyn Driver, nodes: &[NodeStatus]) -> Opti
     let is_named = serving().any(|node| {
         node.announced.report.refuses_pushes || node.has_hanging_writes() || node.is_degraded
     });
-    if !store.health().has_breaker() || !expects_writes || is_named {
+    if !store.kind().is_bucket() || !expects_writes || is_named {
         return None;
     }
 

@@ -1,27 +1,34 @@
 //! Stores the images of a batch by the push path, in the process that serves the storage.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::future::join_all;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{Cause, Content, ContentId, Missing, Origin, RegistryError};
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use roadstead_commands::{ImageReply, ImageStatus, ImportBatch};
+use roadstead_content::{
+    Cause, Content, HistoryTurn, Immutability, Origin, PushRules, RegistryError,
+};
 use roadstead_http_server::body::{Body, BodyError};
+use roadstead_images::{ContentId, Missing};
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{ByteStream, StoreError};
-use roadstead_util::error_chain;
+use roadstead_storage_driver::{ByteStream, StagedUpload, StoreError};
+use roadstead_util::{OrderedOutput, REQUESTS_AT_ONCE, error_chain, run_side_by_side};
 use tokio::sync::Mutex;
 
-use super::batch::{ImageReply, ImportBatch, LIST_LIMIT};
+use super::batch::LIST_LIMIT;
 use super::signatures;
 use crate::error::{ArchiveError, found, refuse};
-use crate::image::{Image, Part, PartKind};
+use crate::image::{Image, Part, PartKind, Root, StagedPart};
 use crate::layout::stored_manifest;
-use crate::report::ImageStatus;
 
-/// Images that are stored at a time. They are tagged in their order, which retention relies on.
-const AT_ONCE: usize = 8;
+/// Images that are stored at a time. Most of their requests follow each other.
+const AT_ONCE: usize = 32;
+
+/// A batch up to this size is read once, and not for each manifest.
+const READ_WHOLE: usize = 32 << 20;
 
 /// Marks the events of an import.
 const USER_AGENT: &str = "roadstead-import";
@@ -39,6 +46,43 @@ struct BatchImport<'a> {
     content: &'a Content,
     audits: bool,
     batch: &'a ImportBatch,
+    /// The whole file, if it is small.
+    file: Option<Bytes>,
+}
+
+/// Images take turns with the parts and tags that they share, so that each is written once.
+struct Turns<'a> {
+    /// With whether an image has stored the part.
+    parts: HashMap<&'a Digest, Mutex<bool>>,
+    tags: HashMap<&'a Tag, Mutex<()>>,
+}
+
+impl<'a> Turns<'a> {
+    fn of(images: &'a [Image]) -> Self {
+        let parts = images.iter().flat_map(|image| &image.parts);
+        let roots = images.iter().flat_map(|image| &image.attachments);
+        let tags = roots.filter_map(|root| root.tag.as_ref());
+        Self {
+            parts: parts.map(|it| (&it.digest, Mutex::default())).collect(),
+            tags: tags.map(|tag| (tag, Mutex::default())).collect(),
+        }
+    }
+}
+
+/// The place of an image among those of its repository.
+#[derive(Clone, Default)]
+struct Place {
+    tagging: HistoryTurn,
+    history: HistoryTurn,
+}
+
+impl Place {
+    fn next(&self) -> Self {
+        Self {
+            tagging: self.tagging.next(),
+            history: self.history.next(),
+        }
+    }
 }
 
 impl Importer {
@@ -48,51 +92,103 @@ impl Importer {
         batch: &ImportBatch,
         reply: &(dyn Fn(ImageReply) + Sync),
     ) -> Result<(), ArchiveError> {
-        let import = BatchImport {
+        let mut import = BatchImport {
             content: &self.content,
             audits: self.audits,
             batch,
+            file: None,
         };
-        let stored = Box::pin(import.store_all(reply)).await;
-        let store = &self.content.backend.store;
-        let staged = std::slice::from_ref(&batch.staging_key);
-        if let Err(error) = store.discard(staged).await {
-            tracing::warn!(%error, "could not remove the staged file of an import; the periodic purge of uploads removes it");
+
+        let mut staged = vec![batch.staging_key.clone()];
+        let stored = async {
+            let images = import.read_list().await?;
+            staged.extend(images.iter().flat_map(Image::staged_files).cloned());
+            import.check_writable()?;
+            import.store_all(&images, reply).boxed().await;
+            Ok(())
+        };
+        let stored = Box::pin(stored).await;
+
+        staged.sort_unstable();
+        staged.dedup();
+        if let Err(error) = self.content.backend.store.discard(&staged).await {
+            tracing::warn!(%error, "could not remove the staged files of an import; the periodic purge of uploads removes them");
         }
         stored
     }
 }
 
 impl BatchImport<'_> {
-    async fn store_all(&self, reply: &(dyn Fn(ImageReply) + Sync)) -> Result<(), ArchiveError> {
-        self.check_writable()?;
+    async fn read_list(&mut self) -> Result<Vec<Image>, ArchiveError> {
+        if self.batch.list.end <= READ_WHOLE as u64 {
+            let whole = self.read(&(0..self.batch.list.end), READ_WHOLE).await?;
+            self.file = Some(whole.into());
+        }
+
         let list = self.read(&self.batch.list, LIST_LIMIT).await?;
-        let Ok(images) = serde_json::from_slice::<Vec<Image>>(&list) else {
-            return refuse(
-                "the registry cannot read the list of images; use the command of its release",
-            );
+        serde_json::from_slice(&list).or_else(|_unreadable| {
+            refuse("the registry cannot read the list of images; use the command of its release")
+        })
+    }
+
+    /// The tags of one repository enter the history in their order, which retention relies on.
+    async fn store_all(&self, images: &[Image], reply: &(dyn Fn(ImageReply) + Sync)) {
+        let turns = &Turns::of(images);
+        let output = OrderedOutput::new(reply);
+
+        let mut places = HashMap::<&Name, Place>::new();
+        let works = images.iter().enumerate().map(|(number, image)| {
+            let section = output.section();
+            let next = places.entry(&image.repository).or_default();
+            let place = next.clone();
+            *next = place.next();
+            async move {
+                let stored = self.store_image(image, turns, place).await;
+                section.print(answer(number, stored));
+                Ok::<_, Infallible>(())
+            }
+        });
+        let Ok(_ended) = run_side_by_side(AT_ONCE, works).boxed().await;
+    }
+
+    /// The image's own tag comes last: a client that sees it finds the signatures, too.
+    async fn store_image(
+        &self,
+        image: &Image,
+        turns: &Turns<'_>,
+        place: Place,
+    ) -> Result<ImageStatus, ArchiveError> {
+        let stored = Box::pin(self.store_untagged(image, turns)).await;
+
+        // A written tag must not wait for its entry while an earlier image copies its layers.
+        place.tagging.take(|| ()).await;
+
+        let mut origin = self.origin(Cause::Import);
+        origin.turn = Some(place.history.clone());
+        let tagged = match stored {
+            Ok(status) => Box::pin(self.tag(image, &image.root, &origin))
+                .await
+                .map(|()| status),
+            failed => failed,
         };
-        let mut number = 0;
-        for images in images.chunks(AT_ONCE) {
-            // A layer that images share is uploaded once.
-            let mut turns = HashMap::new();
-            for part in images.iter().flat_map(|it| &it.parts) {
-                turns.insert(&part.digest, Mutex::new(()));
-            }
-            let mut storing = Vec::new();
-            for image in images {
-                storing.push(Box::pin(self.store_parts(image, &turns)));
-            }
-            for (image, stored) in images.iter().zip(join_all(storing).await) {
-                let tagged = match stored {
-                    Ok(status) => Box::pin(self.tag(image)).await.map(|()| status),
-                    failed => failed,
-                };
-                reply(answer(number, tagged));
-                number += 1;
+        place.history.take(|| ()).await;
+        tagged
+    }
+
+    /// Stores all of an image except its own tag.
+    async fn store_untagged(
+        &self,
+        image: &Image,
+        turns: &Turns<'_>,
+    ) -> Result<ImageStatus, ArchiveError> {
+        let status = Box::pin(self.store_parts(image, turns)).await?;
+        for attachment in &image.attachments {
+            if let Some(tag) = &attachment.tag {
+                let _turn = turns.tags[tag].lock().await;
+                Box::pin(self.tag(image, attachment, &self.origin(Cause::Import))).await?;
             }
         }
-        Ok(())
+        Ok(status)
     }
 
     fn check_writable(&self) -> Result<(), ArchiveError> {
@@ -105,25 +201,37 @@ impl BatchImport<'_> {
     async fn store_parts(
         &self,
         image: &Image,
-        turns: &HashMap<&Digest, Mutex<()>>,
+        turns: &Turns<'_>,
     ) -> Result<ImageStatus, ArchiveError> {
         self.check_writable()?;
         let status = Box::pin(check(self.content, image, self.batch.overwrite)).await?;
         if let Some((tag, list)) = image.as_referrers_list().filter(|_| self.batch.overwrite) {
             let origin = self.origin(Cause::TagReferrers);
-            Box::pin(self.push_part(image, list, Some(tag), &origin)).await?;
+            let rules = PushRules {
+                quotas: false,
+                immutability: Immutability::EnforcedByStore,
+                ..PushRules::default()
+            };
+            Box::pin(self.push_part(image, list, Some(tag), &origin, rules)).await?;
             return Ok(status);
         }
         let sizes = image.parts.iter();
         let sizes = sizes.map(|it| (ContentId::of(&it.digest), it.size));
         let quotas = &self.content.quotas;
         let _space = Box::pin(quotas.reserve_sizes(&image.repository, sizes.collect())).await?;
-        for part in &image.parts {
-            let _turn = turns[&part.digest].lock().await;
-            if part.kind != PartKind::Manifest {
-                Box::pin(self.store_blob(&image.repository, part)).await?;
-            } else if status != ImageStatus::Unchanged {
-                Box::pin(self.store_manifest(image, part)).await?;
+
+        let blobs = image.blobs().map(|blob| async move {
+            let mut is_stored = turns.parts[&blob.digest].lock().await;
+            self.store_blob(&image.repository, blob, *is_stored).await?;
+            *is_stored = true;
+            Ok::<_, ArchiveError>(())
+        });
+        run_side_by_side(REQUESTS_AT_ONCE, blobs).boxed().await?;
+
+        if status != ImageStatus::Unchanged {
+            for manifest in image.manifests() {
+                let _turn = turns.parts[&manifest.digest].lock().await;
+                Box::pin(self.store_manifest(image, manifest)).await?;
             }
         }
         Ok(status)
@@ -131,7 +239,7 @@ impl BatchImport<'_> {
 
     fn origin(&self, cause: Cause) -> Origin {
         let mut origin = Origin::of(cause);
-        origin.has_own_audit = !self.audits;
+        origin.reporting.has_own_audit = !self.audits;
         origin.actor.request.user_agent = USER_AGENT.into();
         origin
     }
@@ -142,25 +250,50 @@ impl BatchImport<'_> {
         part: &Part,
         tag: Option<&Tag>,
         origin: &Origin,
+        rules: PushRules,
     ) -> Result<(), RegistryError> {
         let limit = self.content.backend.config.limits.manifest_size;
-        let place = part.staged.clone().unwrap_or_default();
+        let place = match &part.staged {
+            Some(StagedPart::InBatch(place)) => place.clone(),
+            Some(StagedPart::File { .. }) | None => Range::default(),
+        };
         let bytes = self.read(&place, limit).await?.into();
         let (manifests, name) = (&self.content.manifests, &image.repository);
         manifests
-            .push_digest((name, &part.digest, tag), bytes, origin, None)
+            .push_digest((name, &part.digest, tag), bytes, origin, rules, None)
             .await
     }
 
-    async fn store_blob(&self, name: &Name, part: &Part) -> Result<(), ArchiveError> {
+    async fn store_blob(
+        &self,
+        name: &Name,
+        part: &Part,
+        is_stored: bool,
+    ) -> Result<(), ArchiveError> {
         let (content, digest) = (self.content, &part.digest);
-        if Box::pin(content.blobs.mount(name, digest, None)).await? {
+        // The command stages a file only if the storage lacks the blob.
+        let is_new = !is_stored && matches!(part.staged, Some(StagedPart::File { .. }));
+        if !is_new && Box::pin(content.blobs.mount(name, digest, None)).await? {
             return Ok(());
         }
-        let Some(place) = &part.staged else {
+        let Some(staged) = part.staged.clone() else {
             return Err(RegistryError::blob_unknown(name, digest, Missing::NoBytes).into());
         };
         content.quotas.refuse_if_full(name).await?;
+
+        let place = &match staged {
+            StagedPart::InBatch(place) => place,
+            StagedPart::File {
+                staging_key,
+                length,
+            } => {
+                let staged = StagedUpload {
+                    staging_key,
+                    length,
+                };
+                return Ok(Box::pin(content.uploads.push_staged(name, digest, staged)).await?);
+            }
+        };
         let pieces = self.open(place).await?.map_err(|error| {
             tracing::warn!(%error, "could not read the staged file of an import");
             BodyError::Aborted
@@ -171,55 +304,63 @@ impl BatchImport<'_> {
 
     async fn store_manifest(&self, image: &Image, part: &Part) -> Result<(), ArchiveError> {
         let (content, name, digest) = (self.content, &image.repository, &part.digest);
-        let linked = content.backend.linked_manifest(name, digest).await?;
         let gets_tag = image
             .roots()
             .any(|it| it.digest == *digest && it.tag.is_some());
-        let origin = self
-            .origin(Cause::Import)
-            .quiet_if(linked.is_some() || gets_tag);
-        Ok(self.push_part(image, part, None, &origin).await?)
+        let is_quiet = gets_tag
+            || content
+                .backend
+                .linked_manifest(name, digest)
+                .await?
+                .is_some();
+        let origin = self.origin(Cause::Import).quiet_if(is_quiet);
+        Ok(self
+            .push_part(image, part, None, &origin, PushRules::default())
+            .await?)
     }
 
-    /// The image's own tag comes last: a client that sees it finds the signatures, too.
-    async fn tag(&self, image: &Image) -> Result<(), ArchiveError> {
-        let (content, name) = (self.content, &image.repository);
+    async fn tag(&self, image: &Image, root: &Root, origin: &Origin) -> Result<(), ArchiveError> {
+        let content = self.content;
+        let name = &image.repository;
+        let digest = &root.digest;
         self.check_writable()?;
-        let roots: Vec<_> = image.roots().collect();
-        for root in roots {
-            let (Some(tag), digest) = (&root.tag, &root.digest) else {
-                continue;
-            };
-            let current = content.backend.read_tag(name, tag).await?;
-            if current.as_ref() == Some(digest) {
-                continue;
-            }
-            let (manifests, origin) = (&content.manifests, &self.origin(Cause::Import));
-            let is_immutable = content.tags.is_immutable(name, tag);
-            if current.is_some() && signatures::is_list(tag) && !is_immutable {
-                Box::pin(signatures::add(content, (name, tag), digest, origin)).await?;
-            } else if self.batch.overwrite || is_immutable {
-                let bytes = stored_manifest(content, name, digest).await?.content.bytes;
-                manifests
-                    .push_digest((name, digest, Some(tag)), bytes, origin, None)
-                    .await?;
-            } else {
-                // The store creates the tag only if it is absent, so a push at the same time is not undone.
-                match Box::pin(manifests.tag_again(name, digest, tag, origin)).await {
-                    Err(RegistryError::TagTaken { current, .. }) => {
-                        return taken(name, tag, &current);
-                    }
-                    tagged => tagged?,
-                }
-            }
+
+        let Some(tag) = &root.tag else { return Ok(()) };
+        let current = content.backend.read_tag(name, tag).await?;
+        if current.as_ref() == Some(digest) {
+            return Ok(());
         }
-        Ok(())
+
+        let manifests = &content.manifests;
+        let is_immutable = content.tags.is_immutable(name, tag);
+        if current.is_some() && signatures::is_list(tag) && !is_immutable {
+            return Box::pin(signatures::add(content, (name, tag), digest, origin)).await;
+        }
+        if self.batch.overwrite || is_immutable {
+            let bytes = stored_manifest(content, name, digest).await?.content.bytes;
+            let tagged = (name, digest, Some(tag));
+            let pushing = manifests.push_digest(tagged, bytes, origin, PushRules::default(), None);
+            return Ok(pushing.await?);
+        }
+
+        // The store creates the tag only if it is absent, so a push at the same time is not undone.
+        match Box::pin(manifests.tag_again(name, digest, tag, origin)).await {
+            Err(RegistryError::TagTaken { current, .. }) => taken(name, tag, &current),
+            tagged => Ok(tagged?),
+        }
     }
 
     async fn open(&self, place: &Range<u64>) -> Result<ByteStream, StoreError> {
         if place.is_empty() {
             return Ok(stream::empty().boxed());
         }
+        if let Some(file) = &self.file {
+            let [start, end] =
+                [place.start, place.end].map(|at| usize::try_from(at).unwrap_or(usize::MAX));
+            let bytes = file.get(start..end).ok_or(StoreError::Damaged)?;
+            return Ok(stream::iter([Ok(file.slice_ref(bytes))]).boxed());
+        }
+
         let store = &self.content.backend.store;
         let opened = store.open_staged(&self.batch.staging_key).await?;
         if place.end > opened.size {

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use roadstead_content::{Content, RepositoryNames};
+use roadstead_commands::ImageStatus;
+use roadstead_content::Content;
+use roadstead_images::RepositoryNames;
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Tag};
 use roadstead_repository::{read_revisions, tag_names};
 use roadstead_tag_rules::subject_of;
@@ -15,7 +17,7 @@ use super::batch::OpenBatch;
 use super::{Receiver, send};
 use crate::error::ArchiveError;
 use crate::image::{Image, Part, PartKind, Root, may_be_manifest};
-use crate::report::{ImageStatus, Observer, Tracker};
+use crate::report::{Observer, Tracker};
 
 /// Manifests that are read at a time.
 const AT_ONCE: usize = 16;
@@ -55,13 +57,13 @@ pub async fn tag_referrers(
                     tracker.end(&image, status);
                     continue;
                 };
-                let (start, size) = (batch.length, bytes.len() as u64);
-                batch.write(receiver.store(), bytes).await?;
+                let size = bytes.len() as u64;
+                let place = batch.write(receiver.store(), bytes).await?;
                 image.parts.push(Part {
                     kind: PartKind::Manifest,
                     digest: image.root.digest.clone(),
                     size,
-                    staged: Some(start..batch.length),
+                    staged: Some(place),
                 });
                 batch.images.push(image);
             }

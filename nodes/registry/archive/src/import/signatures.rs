@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use roadstead_content::{Content, Origin, TagMoves};
+use roadstead_content::{Content, Origin, PushRules, TagMoves};
 use roadstead_oci::{Algorithm, Digest, Name, Tag, merge_entries};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::cosign_subject_of;
@@ -76,7 +76,14 @@ pub(super) async fn add(
 
         let moves = version.map(|version| TagMoves::from_version(version).replacing(current));
         let manifests = &content.manifests;
-        Box::pin(manifests.push_digest((name, &digest, Some(tag)), bytes, origin, moves)).await?;
+        Box::pin(manifests.push_digest(
+            (name, &digest, Some(tag)),
+            bytes,
+            origin,
+            PushRules::default(),
+            moves,
+        ))
+        .await?;
         if content.backend.read_tag(name, tag).await? == Some(digest) {
             return Ok(());
         }

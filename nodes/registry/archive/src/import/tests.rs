@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use roadstead_commands::{ImageReply, ImageStatus, ImportBatch};
 use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Name, Tag};
-use roadstead_storage_driver::MemoryDriver;
+use roadstead_storage_driver::{MemoryDriver, layout};
 use roadstead_util::system_clock;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
@@ -72,6 +73,10 @@ fn entries_are_named_by_the_conventions_of_each_tool() {
 fn the_list_and_the_replies_keep_their_format() {
     let digest = Digest::of(Algorithm::Sha256, b"");
     let list = r#"[{"repository":"a/b","root":["v1","@"],"attachments":[[null,"@"]],"parts":[{"kind":"blob","digest":"@","size":1,"staged":null},{"kind":"foreign","digest":"@","size":1,"staged":null},{"kind":"manifest","digest":"@","size":2,"staged":{"start":0,"end":2}}]}]"#;
+    let list = list.replace('@', digest.as_str());
+    let images: Vec<Image> = serde_json::from_str(&list).unwrap();
+    assert_eq!(serde_json::to_string(&images).unwrap(), list);
+    let list = r#"[{"repository":"a","root":[null,"@"],"attachments":[],"parts":[{"kind":"blob","digest":"@","size":1,"staged":{"staging_key":"import.0f","length":1}}]}]"#;
     let list = list.replace('@', digest.as_str());
     let images: Vec<Image> = serde_json::from_str(&list).unwrap();
     assert_eq!(serde_json::to_string(&images).unwrap(), list);
@@ -162,6 +167,7 @@ async fn run(
         selection: Selection::new(&[], &[]).unwrap(),
         renaming: Renaming::default(),
         overwrite: false,
+        undelivered: UndeliveredFiles::default(),
     };
     let receiver = Delayed {
         importer,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use roadstead_config::AccessAction;
-use roadstead_oci::Name;
+use roadstead_oci::{Name, NamePatterns};
 
 use super::VisibleRepositories;
 use crate::access::Resource;
 use crate::rules::{RuleBook, Subject};
 
-/// Allows what every client may do, and what both the scope and the owner's rights allow.
+/// Allows what every client may do, what rules allow a robot, and what both the scope and the owner's rights allow.
 #[derive(Debug, Clone)]
 pub(crate) struct LimitedPermissions {
     /// The access rules, if there are any.
@@ -19,6 +19,8 @@ pub(crate) struct LimitedPermissions {
     pub(crate) bearers: Vec<String>,
     /// Absent for a robot, which only the scope limits.
     pub(crate) owner: Option<String>,
+    /// The name under which rules can give further rights to the token of a robot.
+    pub(crate) robot: Option<String>,
     /// The owner's groups at the OIDC provider.
     pub(crate) groups: Vec<String>,
 }
@@ -31,12 +33,17 @@ impl LimitedPermissions {
         })
     }
 
+    /// The client to which the rules apply without a limit by the scope: the robot, or else an anonymous one.
+    fn named(&self) -> Subject<'_> {
+        self.robot.as_deref().into()
+    }
+
     pub(crate) fn allows(&self, resource: &Resource, action: AccessAction) -> bool {
         let rules = |user| {
             let rules = self.rules.as_ref();
             rules.map(|rules| rules.allows(user, resource, action))
         };
-        let is_public = rules(Subject::ANONYMOUS).unwrap_or(false);
+        let is_by_rules = rules(self.named()).unwrap_or(false);
         // Without rules, users may do everything.
         let may_owner = || match self.owner() {
             Some(owner) => rules(owner).unwrap_or(true),
@@ -46,7 +53,7 @@ impl LimitedPermissions {
             let mut bearers = self.bearers.iter();
             bearers.any(|bearer| scope.allows(Some(bearer.as_str()).into(), resource, action))
         };
-        is_public || self.scope.as_ref().is_some_and(is_in_scope) && may_owner()
+        is_by_rules || self.scope.as_ref().is_some_and(is_in_scope) && may_owner()
     }
 
     /// A user's token administers only while that user does, which takes a rule.
@@ -61,24 +68,51 @@ impl LimitedPermissions {
             bearers.any(|bearer| scope.names_admin(Some(bearer.as_str()).into()))
         });
         let of_owner = self.rules.as_ref().zip(self.owner());
-        is_in_scope && of_owner.is_none_or(|(rules, owner)| rules.allows_everything(owner))
+        let mut rules = self.rules.iter();
+        rules.any(|rules| rules.names_admin(self.named()))
+            || is_in_scope && of_owner.is_none_or(|(rules, owner)| rules.allows_everything(owner))
     }
 
-    /// Whether the scope and a rule that names the owner allow to pull from this repository.
+    /// A user's token administers only repositories that the user does.
+    pub(crate) fn administered(&self) -> NamePatterns {
+        let mut patterns = Vec::new();
+        if let Some(scope) = &self.scope {
+            for bearer in &self.bearers {
+                patterns.extend(scope.administered_by(Some(bearer.as_str()).into()));
+            }
+        }
+        if let Some(rules) = &self.rules {
+            patterns.extend(rules.administered_by(self.named()));
+        }
+        let own = NamePatterns::from_iter(patterns);
+
+        match (self.owner(), &self.rules) {
+            (None, _) => own,
+            (Some(_), None) => NamePatterns::default(),
+            (Some(owner), Some(rules)) if rules.allows_everything(owner) => own,
+            (Some(owner), Some(rules)) => own.intersection(&rules.administered_by(owner).collect()),
+        }
+    }
+
+    /// Whether a rule that names the robot allows to pull from this repository, or the scope and a rule that names the owner.
     pub(crate) fn allows_pull_by_name(&self, name: &Name) -> bool {
         let is_in_scope = self.scope.as_ref().is_some_and(|scope| {
             let mut bearers = self.bearers.iter();
             bearers.any(|bearer| scope.allows_pull_by_name(Some(bearer.as_str()).into(), name))
         });
         let of_owner = self.rules.as_ref().zip(self.owner());
-        is_in_scope && of_owner.is_none_or(|(rules, owner)| rules.allows_pull_by_name(owner, name))
+        let mut rules = self.rules.iter();
+        rules.any(|rules| rules.allows_pull_by_name(self.named(), name))
+            || is_in_scope
+                && of_owner.is_none_or(|(rules, owner)| rules.allows_pull_by_name(owner, name))
     }
 
     /// The repositories in the catalog, without those that only rules for anonymous clients show.
     pub(crate) fn shown_by_name(&self) -> VisibleRepositories {
         let of_owner = self.rules.as_ref().zip(self.owner());
+        let of_robot = self.rules.as_ref().filter(|_| self.robot.is_some());
         VisibleRepositories {
-            by_rules: None,
+            by_rules: of_robot.map(|rules| rules.shown_by_name(self.named())),
             of_owner: of_owner.map(|(rules, owner)| rules.shown_by_name(owner)),
             ..self.shown()
         }
@@ -93,7 +127,7 @@ impl LimitedPermissions {
         });
         VisibleRepositories {
             all: false,
-            by_rules: shown_to(Subject::ANONYMOUS),
+            by_rules: shown_to(self.named()),
             by_scope: by_scope.collect(),
             of_owner: self.owner().and_then(shown_to),
         }

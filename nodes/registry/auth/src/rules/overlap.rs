@@ -37,6 +37,7 @@ impl RuleBook {
             .iter()
             .any(|action| action == AccessAction::Admin.as_str())
             && !self.allows_everything(owner)
+            && self.administered_by(owner).next().is_none()
         {
             return vec![format!(
                 "{name} is no administrator, so the token is none either"
@@ -104,7 +105,7 @@ impl PatternPart {
 }
 
 /// Whether a text matches both patterns.
-fn overlap(one: &str, other: &str) -> bool {
+pub fn overlap(one: &str, other: &str) -> bool {
     let (one, other) = (PatternPart::of(one), PatternPart::of(other));
     // `reached[j]`: a text matches the first `i` parts of one pattern and the first `j` of the other.
     let mut reached = vec![false; other.len() + 1];

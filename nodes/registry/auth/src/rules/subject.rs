@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use roadstead_config::{OIDC_PREFIX, OidcSettings};
+use roadstead_config::{OIDC_PREFIX, OidcSettings, ROBOT_PREFIX};
 
 /// All users with a password.
 const EVERY_USER: &str = "*";
@@ -68,6 +68,9 @@ impl RuleSubjects {
         };
         let is_named = if name.starts_with(OIDC_PREFIX) {
             self.users.contains(EVERY_OIDC_USER)
+        } else if name.starts_with(ROBOT_PREFIX) {
+            // A robot gets only the rights that a rule gives it by name.
+            false
         } else {
             self.users.contains(EVERY_USER)
         };

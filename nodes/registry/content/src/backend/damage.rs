@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use roadstead_cache::Cache;
 use roadstead_config::Config;
+use roadstead_images::{Missing, RegistryError};
 use roadstead_oci::Digest;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::{
@@ -14,8 +15,6 @@ use roadstead_storage_driver::{
 use roadstead_verify::{ContentState, DamageRecords};
 
 use crate::backend::Backend;
-use crate::error::RegistryError;
-use crate::missing::Missing;
 
 /// Creates the records of damage. Each change of them clears the whole cache, since any repository may have the blob.
 pub(crate) fn records(
@@ -74,7 +73,7 @@ impl Backend {
         self.health.damage.catch_up().await;
         let path = layout::blob_data(digest);
         let outcome = self.store.publish(staged, &path, attempt).await?;
-        self.health.refusals.write_succeeded();
+        self.storage.refusals.write_succeeded();
         match outcome {
             PublishOutcome::New => self.health.damage.remove_record(digest).await,
             PublishOutcome::Replaced => {

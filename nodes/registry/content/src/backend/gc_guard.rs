@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_cache::ReadGeneration;
+use roadstead_images::{RegistryError, no_lease};
 use roadstead_metadata_client::{CollectOutcome, GcObject, Unavailable};
 use roadstead_oci::{Child, Digest, Manifest, Name};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
-use crate::error::{RegistryError, no_lease};
 use crate::in_flight::InFlightGuard;
 
 /// Attempts of a request whose objects are condemned in between. A run condemns an object once.
@@ -95,7 +95,7 @@ impl Backend {
     /// so long that they must register, to keep the collection from removing their objects.
     pub(crate) fn unguarded_state(&self) -> Option<(u64, u64)> {
         let (version, has_condemned) = self.collection.version();
-        let is_quiet = !has_condemned && !self.caches.reads.is_shared();
+        let is_quiet = !has_condemned && !self.store.kind().is_bucket();
         self.lease.epoch().zip(is_quiet.then_some(version))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, ReadGeneration};
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::FetchRecord;
@@ -15,7 +16,6 @@ use crate::backend::Backend;
 use crate::backend::gc_guard::GcGuard;
 use crate::backend::read_ahead::{LinkTarget, read_ahead};
 use crate::changes::ContentChange;
-use crate::error::RegistryError;
 
 impl Backend {
     /// The digest that a link contains, which need not match its name. A link without a digest counts as absent, and the
@@ -212,7 +212,7 @@ impl Backend {
         link: StorePath,
         expected: &Digest,
     ) -> Result<Option<(Digest, u64)>, RegistryError> {
-        let found = if self.is_on_bucket() {
+        let found = if self.store.kind().is_bucket() {
             let reading = self.read_settled_link(&link);
             Box::pin(read_ahead(reading, expected, self.settled_size(expected))).await?
         } else {
@@ -246,7 +246,7 @@ pub(crate) async fn record_fetched(
     let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
     match FetchRecord::write(store, name, &records).await {
         // If only the store's `docker` directory is writable, a mirror still caches, without these records.
-        Err(StoreError::ReadOnly(_)) if !store.health().has_breaker() => Ok(()),
+        Err(StoreError::ReadOnly(_)) if !store.kind().is_bucket() => Ok(()),
         written => written,
     }
 }

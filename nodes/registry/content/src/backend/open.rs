@@ -3,28 +3,28 @@
 use std::sync::Arc;
 
 use roadstead_cache::{Cache, TrustedWhile};
-use roadstead_config::{Config, DriverKind};
+use roadstead_config::Config;
 use roadstead_disk_cache::DiskCache;
+use roadstead_images::Slots;
+use roadstead_journal::Journal;
 use roadstead_metadata_client::{
     AuthStatus, BootClock, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable,
 };
 use roadstead_redirects::Redirects;
+use roadstead_repository::mirror_scope;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, Optional as _};
+use roadstead_storage_state::StorageState;
 use roadstead_tag_rules::ImmutableTags;
-use roadstead_util::{BUFFERS, Problems};
+use roadstead_util::{BUFFERS, Live, Problems};
 use roadstead_webhooks::Notifier;
 use tokio_util::task::TaskTracker;
 
 use super::{Backend, Caches, ContentRules, NodeHealth, damage};
 use crate::blocklist::Blocklist;
 use crate::collection_tracker::CollectionTracker;
-use crate::journal::Journal;
 use crate::keys::SigningKeys;
-use crate::memory_budget::Slots;
-use crate::mirror_scope::mirror_scope;
-use crate::write_refusals::WriteRefusals;
 
 /// The parts from which [`Backend::open`] derives all others.
 #[derive(derive_more::Debug)]
@@ -86,23 +86,19 @@ impl Backend {
             cache,
         } = parts;
 
-        let refusals = Arc::<WriteRefusals>::default();
-        let store = if config.storage.read_only {
-            store
+        let config = Arc::new(config);
+        let policy = Live::<Config>::new(Arc::clone(&config));
+        let storage = StorageState::new(store, config.storage.read_only);
+        let store = Arc::clone(&storage.store);
+
+        let reads = if store.kind().is_bucket() {
+            SharedReads::new(Arc::clone(&store), &BUFFERS)
         } else {
-            refusals.watch(store)
+            SharedReads::direct(Arc::clone(&store))
         };
 
-        let reads = match config.storage.driver {
-            DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-                SharedReads::new(Arc::clone(&store), &BUFFERS)
-            }
-            _ => SharedReads::direct(Arc::clone(&store)),
-        };
-
-        let refuses_writes = Arc::default();
         Self {
-            journal: Journal::new(Arc::clone(&store)).for_writing(&config, &refuses_writes),
+            journal: Journal::new(Arc::clone(&store)).for_writing(&policy, metadata.clock()),
             collection: CollectionTracker::new(
                 Arc::clone(&store),
                 Arc::clone(&metadata),
@@ -111,12 +107,11 @@ impl Backend {
             health: NodeHealth {
                 damage: damage::records(&store, &config, &cache, &reads),
                 problems: Problems::current(),
-                refusals,
                 auth_status: AuthStatus::default(),
             },
             rules: ContentRules {
                 blocked: Arc::new(Blocklist::new(&config.blocked)),
-                immutable: Arc::new(ImmutableTags::new(&config.immutable)),
+                immutable: Arc::new(policy.derive(|config| ImmutableTags::new(&config.immutable))),
                 mirrored: Arc::new(mirror_scope(&config)),
             },
             caches: Caches {
@@ -127,7 +122,8 @@ impl Backend {
             keys: keys.with_previous(&config.http),
             store,
             metadata,
-            config: Arc::new(config),
+            config,
+            policy,
             lease: Lease::unlimited(),
             listeners: Arc::default(),
             notifier: None,
@@ -135,16 +131,17 @@ impl Backend {
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
             wakeup: Wakeup::default(),
-            refuses_writes,
+            storage,
         }
     }
 
     /// The backend of one of several nodes that serve the same store: it writes only while it holds this lease.
     #[must_use]
-    pub fn with_lease(self, lease: Lease) -> Self {
+    pub fn with_lease(mut self, lease: Lease) -> Self {
         let held = lease.clone();
         let holds = move || held.is_held();
         self.caches.lookups.trust_while(TrustedWhile::new(holds));
+        self.storage.lease = lease.clone();
         Self { lease, ..self }
     }
 }

@@ -4,7 +4,7 @@
 use futures::future::join;
 use roadstead_oci::Digest;
 
-use crate::error::RegistryError;
+use roadstead_images::RegistryError;
 
 #[derive(Debug)]
 pub(crate) struct LinkTarget<T> {

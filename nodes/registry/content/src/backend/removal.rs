@@ -1,12 +1,12 @@
 //! Removing links so that no node of the cluster serves them afterwards.
 
 use roadstead_cache::CacheKey;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::GcObject;
 use roadstead_storage_driver::{Expected, Optional as _, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::cache_invalidation::AnnouncedRemoval;
-use crate::error::RegistryError;
 
 impl Backend {
     pub(crate) fn check_deletion(&self) -> Result<(), RegistryError> {
@@ -83,7 +83,7 @@ impl Backend {
 
     /// Removes a link in a single registry. Returns `None` if there is no link.
     async fn remove_link_alone(&self, link: &StorePath) -> Result<Option<()>, RegistryError> {
-        if !self.is_on_bucket() {
+        if !self.store.kind().is_bucket() {
             return Ok(self.store.remove(link).await.optional()?);
         }
 

@@ -1,11 +1,11 @@
 //! Mounting: a stored blob becomes part of another repository without an upload.
 
 use roadstead_cache::CacheKey;
+use roadstead_images::RegistryError;
 use roadstead_oci::{Digest, Name};
 
 use super::Blobs;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
-use crate::error::RegistryError;
 
 impl Blobs {
     /// Mounts a blob from a repository that contains it or, without `from`, from the store. `false` if there is no such

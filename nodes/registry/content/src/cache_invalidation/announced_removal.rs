@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use roadstead_images::{RegistryError, no_lease};
 use roadstead_metadata_client::{
     GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome, Lease,
 };
 use tokio::time::sleep;
 
 use super::{CacheInvalidation, RETRY_PAUSE};
-use crate::error::{RegistryError, no_lease};
 use crate::upload_token;
 
 /// How long a deletion waits for nodes that do not respond: for their leases to expire, and for an election before

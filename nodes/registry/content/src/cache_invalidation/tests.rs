@@ -4,14 +4,15 @@ pub(crate) mod test_cluster;
 
 use std::sync::atomic::Ordering;
 
+use roadstead_images::RegistryError;
+use roadstead_journal::Cause;
 use roadstead_oci::{Reference, Tag};
 use roadstead_storage_driver::{StoreError, layout};
 
 use super::*;
 use crate::backend::gc_guard::{blob_objects, layer, manifest_objects};
 use crate::backend::links::link_to;
-use crate::changes::{Cause, Origin};
-use crate::error::RegistryError;
+use crate::changes::Origin;
 use test_cluster::{TestCluster, digest, name, until};
 
 #[tokio::test]

@@ -1,11 +1,11 @@
 //! Epochs in the store: a node writes links and tags under the epoch of its lease. Once the store has ended an epoch,
 //! no late write of it appears.
 
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_storage_driver::Optional as _;
 
 use super::CollectionTracker;
-use crate::error::RegistryError;
 
 impl CollectionTracker {
     /// Sets the cluster to which this node's epochs belong. Call it before the node joins.

@@ -1,6 +1,7 @@
 //! The check that a repository has the references of a pushed manifest.
 
 use roadstead_config::{ManifestUrls, RequiredPlatforms, ValidationSettings};
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Child, Descriptor, Digest, Manifest, Name};
 use roadstead_storage_driver::layout;
@@ -9,7 +10,6 @@ use roadstead_verify::KNOWN_WITHIN;
 use super::Manifests;
 use crate::backend::gc_guard::data;
 use crate::client;
-use crate::error::RegistryError;
 
 /// References that are looked up at a time.
 pub(super) const AT_ONCE: usize = 16;

@@ -5,18 +5,18 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use roadstead_cache::CacheKey;
+use roadstead_images::{Missing, RegistryError};
+use roadstead_journal::{Cause, Journal, LinkChange};
 use roadstead_oci::{Child, Digest, Manifest, Name, Reference, Tag};
 use roadstead_repository::{ImageNote, NoteKind, TagEntry, read_tags, store_time};
 use roadstead_storage_driver::layout;
 
 use super::Manifests;
-use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
-use crate::error::RegistryError;
-use crate::journal::Journal;
-use crate::missing::Missing;
+use crate::changes::{Origin, TagUpdate};
 use crate::stripes::StripedLocks;
+use crate::tags::editor::{TagEditor, untagging};
 use crate::tags::removal_fence::RemovalFence;
-use crate::tags::writer::{TagEdit, TagEditor};
+use crate::tags::writer::TagEdit;
 
 /// Separates the deletion of a manifest from pushes to its repository: the deletion finds its tags by reading them, and
 /// a tag that moved meanwhile must stay. That is enough within one process; in a cluster the metadata service fences
@@ -101,9 +101,10 @@ impl Manifests {
             Box::pin(async move {
                 let under_way = self.deletions.begin(name, digest);
                 let link = layout::revision_link(name, digest);
-                if !self.backend.exists(&link).await? {
+                let Some(file) = self.backend.store.stat_optional(&link).await? else {
                     return Ok(());
-                }
+                };
+                editor.intent.context.pushed = file.modified.map(Into::into);
                 let tags = read_tags(&*self.backend.store, name).await?;
                 for tag in &tags {
                     if let (Some((planned, known)), Some(target)) = (plan, &tag.target)
@@ -116,17 +117,20 @@ impl Manifests {
                         ));
                     }
                 }
-                let own = tags.iter().filter(|it| it.target.as_ref() == Some(digest));
-                let lost = own.map(TagEntry::tag).chain([None]);
-                let lost = lost.map(|it| (it, digest.clone())).collect();
-                self.tags.keep_undoable(name, lost).await?;
-                let parts = Box::pin(self.note_platforms(name, digest)).await;
-                let has_layers = self.has_layers(name, digest).await;
-                let removed = self.delete_links(editor, &under_way, tags).await;
+
+                let noting = Box::pin(self.note_platforms(name, digest));
+                let (parts, has_layers) = tokio::join!(noting, self.has_layers(name, digest));
                 let mut change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
                 change.parts = parts;
-                change.is_confirmed = removed.is_ok();
                 change.is_complete = has_layers == Some(true);
+
+                let tags = tags_of(tags, digest);
+                let untaggings = tags.iter().map(|tag| untagging(tag, digest));
+                let all = std::iter::once(change.clone()).chain(untaggings);
+                editor.record(all.collect()).await?;
+
+                let removed = self.delete_links(editor, &under_way, tags).await;
+                change.is_confirmed = removed.is_ok();
                 match (&removed, origin.cause) {
                     (Ok(None), _) => {}
                     // As in the CNCF registry, the event of the manifest comes before those of its tags.
@@ -137,6 +141,57 @@ impl Manifests {
             })
         });
         self.tags.apply(update, vec![edit]).await
+    }
+
+    /// Finishes an interrupted deletion: removes the tags that lead to a manifest without a link.
+    ///
+    /// An immutable tag stays. A push that brings its image back does not write it again, so nothing would fence its removal.
+    pub(crate) async fn remove_dangling_tags(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        origin: &Origin,
+    ) -> Result<(), RegistryError> {
+        let mut tags = tags_of(read_tags(&*self.backend.store, name).await?, digest);
+        tags.retain(|tag| !self.tags.is_immutable(name, tag));
+
+        for batch in tags.chunks(STEP) {
+            let mut update = TagUpdate::new(name, origin);
+            update.announced = Some(digest.clone());
+            let edit = TagEdit::new(move |editor| {
+                Box::pin(self.remove_if_dangling(editor, name, digest, batch))
+            });
+            self.tags.apply(update, vec![edit]).await?;
+        }
+        Ok(())
+    }
+
+    /// A push links its manifest before it writes a tag. So if the link is absent after the versions of the tags were read, any
+    /// push of the image changes a version, or waits at the fence.
+    async fn remove_if_dangling(
+        &self,
+        editor: &mut TagEditor<'_>,
+        name: &Name,
+        digest: &Digest,
+        tags: &[Tag],
+    ) -> Result<(), RegistryError> {
+        let fence = Box::pin(self.tags.fence(name, tags)).await?;
+
+        let mut dangling = Vec::new();
+        for tag in tags {
+            if let Some((seen, Some(image))) = self.tags.read_version(name, tag).await?
+                && image == *digest
+            {
+                dangling.push((untagging(tag, digest), seen));
+            }
+        }
+
+        let link = layout::revision_link(name, digest);
+        if self.backend.exists(&link).await? {
+            return Ok(());
+        }
+        tracing::debug!(target: "recovery", "removing the tags that an interrupted deletion has left");
+        editor.remove(&fence, dangling).await
     }
 
     /// Notes which platforms an index had, before it is deleted, and returns them. Without the note they are only kept for longer,
@@ -191,7 +246,7 @@ impl Manifests {
         &self,
         editor: &mut TagEditor<'_>,
         deletion: &Deletion,
-        tags: Vec<TagEntry>,
+        tags: Vec<Tag>,
     ) -> Result<Option<()>, RegistryError> {
         let Deletion { name, digest, .. } = deletion;
         self.remove_tags(editor, deletion, tags).await?;
@@ -210,7 +265,8 @@ impl Manifests {
         if removed.is_some() && !self.backend.lease.is_single_registry() {
             // Any node may have tagged the manifest since it was listed. A push that comes now finds it deleted.
             let tags = read_tags(&*self.backend.store, name).await?;
-            self.remove_tags(editor, deletion, tags).await?;
+            self.remove_tags(editor, deletion, tags_of(tags, digest))
+                .await?;
         }
         Ok(removed)
     }
@@ -220,12 +276,9 @@ impl Manifests {
         &self,
         editor: &mut TagEditor<'_>,
         deletion: &Deletion,
-        mut tags: Vec<TagEntry>,
+        tags: Vec<Tag>,
     ) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
-        tags.retain(|entry| entry.target.as_ref() == Some(digest));
-        let mut tags: Vec<Tag> = tags.into_iter().filter_map(|it| it.tag()).collect();
-        tags.sort_unstable();
         for (batch, done) in tags.chunks(STEP).zip((0_usize..).step_by(STEP)) {
             if tags.len() > STEP {
                 tracing::info!(repository = %name, %digest, tags = tags.len(), done, "deleting an image with many tags");
@@ -263,6 +316,14 @@ impl Manifests {
         }
         Ok(())
     }
+}
+
+/// The tags of one image, sorted.
+fn tags_of(mut entries: Vec<TagEntry>, digest: &Digest) -> Vec<Tag> {
+    entries.retain(|entry| entry.target.as_ref() == Some(digest));
+    let mut tags: Vec<Tag> = entries.iter().filter_map(TagEntry::tag).collect();
+    tags.sort_unstable();
+    tags
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! Deleting a repository: all its tags, and then all its manifests.
 
 use futures::future::join_all;
+use roadstead_images::RegistryError;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{list_tags, read_revisions, read_tags};
 use roadstead_storage_driver::layout;
 
 use super::Manifests;
 use crate::changes::Origin;
-use crate::error::RegistryError;
 
 /// Deletions at a time: most of their time is spent waiting for the disk.
 const AT_ONCE: usize = 8;

@@ -2,6 +2,7 @@
 
 mod after_deletion;
 mod head_start;
+pub(crate) mod rules;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,6 +10,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::future::{join, join4};
 use roadstead_cache::{CacheKey, CachedDescriptor};
+use roadstead_images::{Missing, RegistryError};
+use roadstead_journal::LinkChange;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Algorithm, Digest, Manifest, Name, Reference, Tag};
 use roadstead_storage_driver::{Put, layout};
@@ -18,15 +21,15 @@ use super::children::MISSING_REPORTED;
 use crate::backend::gc_guard::{
     GUARD_ATTEMPTS, GcGuard, attempts_exhausted, manifest_objects, object_digest, push_objects,
 };
-use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
+use crate::changes::{Origin, TagUpdate};
 use crate::client;
-use crate::error::RegistryError;
 use crate::fetched;
-use crate::missing::Missing;
+use crate::tags::editor::TagEditor;
+use crate::tags::immutable::Immutability;
 use crate::tags::moves::{PlannedMoves, TagMoves, TaggedManifest};
 use crate::tags::repetitions::Repetition;
-use crate::tags::writer::{TagEdit, TagEditor};
-use head_start::StoredParts;
+use crate::tags::writer::TagEdit;
+use rules::{PushRules, References};
 
 /// Tags that one request may set besides the one in its path. The specification requires ten at least.
 pub(crate) const MAX_TAGS: usize = 64;
@@ -43,19 +46,18 @@ pub struct ManifestPush<'a> {
 }
 
 impl ManifestPush<'_> {
-    /// A change for each tag, in the request's order. A push by digest adds one if it has no tags or comes from a client.
-    fn changes(&self, digest: &Digest, cause: Cause) -> Vec<LinkChange> {
+    /// The reference in the request's path, and then its further tags.
+    fn references(&self) -> Vec<Reference> {
         let tags = self.tags.iter().cloned().map(Reference::Tag);
-        let mut changes = Vec::new();
-        for reference in std::iter::once(self.reference.clone()).chain(tags) {
-            let change = LinkChange::new(reference, None, Some(digest.clone()));
-            let is_reported =
-                change.tag().is_some() || self.tags.is_empty() || cause == Cause::Push;
-            if is_reported && !changes.contains(&change) {
-                changes.push(change);
-            }
-        }
-        changes
+        std::iter::once(self.reference.clone())
+            .chain(tags)
+            .collect()
+    }
+
+    fn tags_or_digest(&self) -> Vec<Reference> {
+        let mut references = self.references();
+        references.retain(|reference| reference.tag().is_some() || self.tags.is_empty());
+        references
     }
 }
 
@@ -68,6 +70,7 @@ struct ParsedPush<'a> {
     manifest: &'a Manifest,
     bytes: &'a Bytes,
     origin: &'a Origin,
+    rules: PushRules,
 }
 
 impl<'a> ParsedPush<'a> {
@@ -85,7 +88,8 @@ impl<'a> ParsedPush<'a> {
 struct CheckedPush {
     /// The content that the links of references point to, where that is another digest than their name.
     link_targets: Vec<GcObject>,
-    stored: StoredParts,
+    /// The bytes of the manifest are durable.
+    has_content: bool,
     /// `None` if the check has not looked for them.
     repetitions: Option<Vec<Repetition>>,
 }
@@ -97,12 +101,14 @@ pub struct PushedManifest {
 }
 
 impl Manifests {
-    /// As [`push_from`](Self::push_from), by digest and with one tag at most.
+    /// As [`push_from`](Self::push_from), by digest and with one tag at most. With a tag, only that is reported. A caller that has read the
+    /// tag and chosen to move it passes `moves`, with the tag's version from before that choice.
     pub async fn push_digest(
         &self,
         (name, digest, tag): (&Name, &Digest, Option<&Tag>),
         bytes: Bytes,
         origin: &Origin,
+        rules: PushRules,
         moves: Option<TagMoves>,
     ) -> Result<(), RegistryError> {
         let push = ManifestPush {
@@ -112,7 +118,8 @@ impl Manifests {
             content_type: None,
             bytes,
         };
-        Box::pin(self.push_from(push, origin, moves)).await?;
+        let reported = push.tags_or_digest();
+        Box::pin(self.push_reporting(push, reported, origin, rules, moves)).await?;
         Ok(())
     }
 
@@ -134,11 +141,20 @@ impl Manifests {
             bytes: stored.content.bytes.clone(),
         };
 
-        let mut moves = self.tags.begin_moves(name, &push.tags).replacing(None);
-        moves.is_retagging = true;
+        let rules = PushRules {
+            references: References::Kept,
+            quotas: false,
+            immutability: Immutability::AllTags,
+            proves_writes: false,
+            ..PushRules::default()
+        };
+        let moves = self.tags.begin_moves(name, &push.tags).replacing(None);
+        let reported = push.tags_or_digest();
 
-        // The tag is created like an immutable one, whether or not a rule names it.
-        match self.push_from(push, origin, Some(moves)).await {
+        match self
+            .push_reporting(push, reported, origin, rules, Some(moves))
+            .await
+        {
             Err(RegistryError::TagImmutable { name, tag, current }) => {
                 Err(RegistryError::TagTaken { name, tag, current })
             }
@@ -147,12 +163,24 @@ impl Manifests {
     }
 
     /// Stores a manifest with its exact bytes. Tags point to it only once it is durable with its references, so a power
-    /// failure leaves each tag with a complete image. A caller that has read a tag and chosen to move it passes `moves`, with
-    /// the tag's version from before that choice.
+    /// failure leaves each tag with a complete image.
     pub async fn push_from(
         &self,
         push: ManifestPush<'_>,
         origin: &Origin,
+        rules: PushRules,
+    ) -> Result<PushedManifest, RegistryError> {
+        let reported = push.references();
+        self.push_reporting(push, reported, origin, rules, None)
+            .await
+    }
+
+    async fn push_reporting(
+        &self,
+        push: ManifestPush<'_>,
+        reported: Vec<Reference>,
+        origin: &Origin,
+        rules: PushRules,
         moves: Option<TagMoves>,
     ) -> Result<PushedManifest, RegistryError> {
         if push.tags.len() > MAX_TAGS {
@@ -163,22 +191,29 @@ impl Manifests {
         let bytes = &push.bytes;
         let digest = &digest_of(push.reference, bytes)?;
 
-        // A mirror stores even a blocked manifest, without its layers. All nodes then learn which platforms to block, and the
-        // cached tag stays up to date.
-        if origin.cause != Cause::Mirror {
+        if rules.blocklist {
             self.backend
                 .rules
                 .blocked
                 .check_manifest(name, digest, bytes)?;
         }
 
-        let changes = push.changes(digest, origin.cause);
+        let is_complete = rules.references == References::Checked
+            && !self.backend.config.validation.allows_missing_layers;
+        let mut changes = Vec::new();
+        for reference in reported {
+            let mut change = LinkChange::new(reference, None, Some(digest.clone()));
+            change.is_complete = is_complete;
+            if !changes.contains(&change) {
+                changes.push(change);
+            }
+        }
         let mut tags: Vec<Tag> = changes.iter().filter_map(LinkChange::tag).collect();
         tags.sort_unstable();
 
         // Checks immutable tags before parsing: after a parse error, older clients push again in another format, and show the
         // error of that attempt.
-        if checks_immutable_tags_first(origin.cause, moves.as_ref()) {
+        if rules.immutability == Immutability::Enforced {
             self.tags.refuse_replacement(name, digest, &tags).await?;
         }
 
@@ -191,6 +226,7 @@ impl Manifests {
             manifest,
             bytes,
             origin,
+            rules,
         };
 
         let mut update = TagUpdate::new(name, origin);
@@ -224,37 +260,18 @@ impl Manifests {
 
         // Taken before the first attempt, so that the cache ignores the insertion below if it was cleared during any attempt.
         let generation = self.backend.caches.lookups.read_generation();
-        let stored = Box::pin(self.store_admitted(editor, pushed, &mut moves)).await;
+        let storing = self.store_admitted(editor, pushed, &mut moves, &mut changes);
+        let stored = Box::pin(storing).await;
 
-        let mut is_confirmed = stored.is_ok() || moves.are_confirmed;
-        // A replicated push is confirmed exactly if the tag now has its digest, even after an error: replication repeats the
-        // push only if a client has moved the tag meanwhile.
-        if let (Cause::Replica, [tag]) = (pushed.origin.cause, pushed.tags)
+        let mut is_confirmed = stored.is_ok();
+        if let (true, [tag]) = (pushed.rules.is_judged_by_link, pushed.tags)
             && let Ok(current) = self.backend.read_tag(name, tag).await
         {
             is_confirmed = current.as_ref() == Some(digest);
         }
 
-        // The manifest's link may have been written although the store or the lease has failed. The editor records only the
-        // writes of tags, so a push without tags is reported here, as unconfirmed.
-        let may_be_linked = matches!(
-            stored,
-            Err(RegistryError::Store(_) | RegistryError::Metadata(_))
-        );
-        if is_confirmed || (may_be_linked && pushed.tags.is_empty()) {
-            let is_complete = stored.is_ok()
-                && pushed.origin.cause != Cause::Mirror
-                && !moves.is_retagging
-                && !self.backend.config.validation.allows_missing_layers;
-            for change in &mut changes {
-                let tag_index = change
-                    .tag()
-                    .and_then(|tag| pushed.tags.binary_search(&tag).ok());
-                change.old = tag_index.and_then(|index| moves.old.get_mut(index)?.take());
-                change.is_complete = is_complete;
-                change.is_confirmed = is_confirmed;
-            }
-            editor.changes = changes;
+        if is_confirmed {
+            editor.confirm(changes);
         }
         stored?;
 
@@ -282,6 +299,7 @@ impl Manifests {
         editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
+        changes: &mut [LinkChange],
     ) -> Result<(), RegistryError> {
         let ParsedPush {
             name,
@@ -290,15 +308,14 @@ impl Manifests {
             ..
         } = pushed;
 
-        // References need no check for a mirror, which fetches them later, or for a stored manifest, which has kept them.
-        let is_fetched = pushed.origin.cause == Cause::Mirror;
-        let needs_references = !is_fetched && !moves.is_retagging;
+        let references = pushed.rules.references;
         let register = || {
-            self.backend.register_write(if is_fetched {
-                manifest_objects(name, digest)
-            } else {
-                push_objects(name, digest, manifest)
-            })
+            self.backend
+                .register_write(if references == References::Fetched {
+                    manifest_objects(name, digest)
+                } else {
+                    push_objects(name, digest, manifest)
+                })
         };
         let mut guard = register();
 
@@ -312,7 +329,7 @@ impl Manifests {
             }
 
             let may_have_written = attempt > 0;
-            let checked = if needs_references {
+            let checked = if references == References::Checked {
                 self.check_references(pushed, moves, may_have_written)
                     .await?
             } else {
@@ -341,19 +358,22 @@ impl Manifests {
                 continue;
             }
 
-            if moves.is_retagging && self.backend.linked_manifest(name, digest).await?.is_none() {
+            if references == References::Kept
+                && self.backend.linked_manifest(name, digest).await?.is_none()
+            {
                 let missing = Missing::NotInRepository;
                 return Err(RegistryError::manifest_unknown(name, digest, missing));
             }
 
-            let _reservation = if needs_references && pushed.origin.cause != Cause::TagReferrers {
+            let _reservation = if pushed.rules.quotas {
                 self.quotas
                     .reserve(name, digest, manifest, pushed.bytes.len())
                     .await?
             } else {
                 None
             };
-            let storing = self.store_tagged(editor, pushed, moves, &guard, checked.stored);
+            let has_content = checked.has_content;
+            let storing = self.store_tagged(editor, pushed, moves, changes, &guard, has_content);
             if storing.await? {
                 return Ok(());
             }
@@ -369,14 +389,14 @@ impl Manifests {
         may_have_written: bool,
     ) -> Result<CheckedPush, RegistryError> {
         let checking = self.check_children(pushed.name, pushed.manifest, may_have_written);
-        if may_have_written || !self.backend.is_on_bucket() {
+        if may_have_written || !self.backend.store.kind().is_bucket() {
             return Ok(CheckedPush {
                 link_targets: checking.await?,
                 ..CheckedPush::default()
             });
         }
 
-        let (link_targets, stored, repetitions, ()) = Box::pin(join4(
+        let (link_targets, has_content, repetitions, ()) = Box::pin(join4(
             checking,
             self.head_start(pushed, moves),
             self.tags.find_repetitions(pushed.name),
@@ -385,7 +405,7 @@ impl Manifests {
         .await;
         let checked = CheckedPush {
             link_targets: link_targets?,
-            stored: stored?,
+            has_content: has_content?,
             repetitions: Some(repetitions?),
         };
 
@@ -420,43 +440,40 @@ impl Manifests {
         editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
+        changes: &mut [LinkChange],
         guard: &GcGuard,
-        stored: StoredParts,
+        has_content: bool,
     ) -> Result<bool, RegistryError> {
         let ParsedPush { name, digest, .. } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
 
         // The content comes first. A link without it looks like damage, and a collection then keeps all garbage of the
         // repository.
-        if !stored.has_content {
+        if !has_content {
             self.store_content(pushed).await?;
         }
 
-        // The notes for an undo have no fence in the store.
+        // An intent has no fence in the store.
         if !self.backend.is_valid(guard)? {
             return Ok(false);
         }
 
-        let linking = Box::pin(self.link(pushed, guard));
+        // The editor knows only the writes of tags. A failed write of the link may take effect, too.
+        if pushed.tags.is_empty() {
+            editor.attempt(changes[0].clone());
+        }
+
+        // The intent shares the round trip of the link, and the tags wait for both.
+        let immutability = pushed.rules.immutability;
         let target = pushed.tagged_manifest();
-        let planning = Box::pin(self.tags.plan_moves(pushed.origin, moves, target));
+        let linking = Box::pin(self.link(pushed, guard));
+        let planning = self
+            .tags
+            .plan_moves(editor, immutability, moves, target, changes);
+        let (linked, planned) = join(linking, Box::pin(planning)).await;
+        linked?;
 
-        // A tag waits for the link, unless the repository has the manifest already. The push then only renews the link's time.
-        let is_tagged = if stored.has_link && !self.may_be_deleted(pushed, guard) {
-            let tagging = async {
-                let planned = planning.await?;
-                self.write_tags(editor, pushed, guard, planned).await
-            };
-            let (linked, is_tagged) = join(linking, Box::pin(tagging)).await;
-
-            // The client's retry would find the tags moved, and never report their former images.
-            moves.are_confirmed = matches!(is_tagged, Ok(true)) && linked.is_err();
-            linked.and(is_tagged)?
-        } else {
-            let (linked, planned) = join(linking, planning).await;
-            linked?;
-            self.write_tags(editor, pushed, guard, planned?).await?
-        };
+        let is_tagged = self.write_tags(editor, pushed, guard, planned?).await?;
         if !is_tagged || !self.backend.is_valid(guard)? {
             return Ok(false);
         }
@@ -482,7 +499,7 @@ impl Manifests {
     /// Each deletion keeps the manifest out of the caches of all nodes while it runs. A deletion of which this node has not
     /// heard yet waits for the end of the push, or of this node's lease.
     fn may_be_deleted(&self, pushed: ParsedPush<'_>, guard: &GcGuard) -> bool {
-        if !self.backend.is_on_bucket() {
+        if !self.backend.store.kind().is_bucket() {
             return true;
         }
 
@@ -538,7 +555,7 @@ impl Manifests {
             ..
         } = pushed;
 
-        if pushed.origin.cause == Cause::Mirror {
+        if pushed.rules.references == References::Fetched {
             Box::pin(fetched::link_manifest(
                 &self.backend,
                 guard,
@@ -549,8 +566,8 @@ impl Manifests {
             self.backend.link_manifest(name, digest, guard).await?;
         }
 
-        if !pushed.origin.cause.is_restoration() {
-            self.backend.health.refusals.write_succeeded();
+        if pushed.rules.proves_writes {
+            self.backend.storage.refusals.write_succeeded();
         }
 
         self.referrers
@@ -562,14 +579,6 @@ impl Manifests {
         self.backend.caches.disk.keep(digest, bytes);
         Ok(())
     }
-}
-
-/// Whether a push that would replace an immutable tag is refused before its manifest is parsed and stored.
-fn checks_immutable_tags_first(cause: Cause, moves: Option<&TagMoves>) -> bool {
-    if cause == Cause::TagReferrers {
-        return false;
-    }
-    moves.is_none_or(|moves| !moves.is_retagging && moves.respects_immutable(cause))
 }
 
 /// Computes the digest of a manifest. If the request's path has a digest, the two must match.

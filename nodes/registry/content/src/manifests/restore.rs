@@ -1,21 +1,22 @@
 //! Restores an image from the bytes in the store: all checks first, then its layers, its manifests, and its tag.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
+use roadstead_images::{ContentId, RegistryError};
 use roadstead_oci::{Child, Digest, Manifest, Name, Tag};
 use roadstead_storage_driver::layout;
-use roadstead_util::walk_children_first;
+use roadstead_util::{ITEMS_AT_ONCE, REQUESTS_AT_ONCE, run_side_by_side, walk_children_first};
 use tokio::sync::OnceCell;
 
 use super::Manifests;
 use super::children::is_required;
+use super::push::rules::PushRules;
 use crate::blobs::Blobs;
 use crate::changes::Origin;
-use crate::error::RegistryError;
-use crate::usage_report::ContentId;
 
 /// The manifests that a repository provably had, by its history. Stored bytes prove nothing, since all repositories
 /// share them, and neither does a reference, since a manifest can name any digest.
@@ -48,6 +49,16 @@ struct Part {
     needs_push: bool,
     unlinked_layers: Vec<Digest>,
     sizes: Vec<(ContentId, u64)>,
+    is_index: bool,
+}
+
+/// A reference of a manifest that can be restored.
+enum CheckedChild {
+    Manifest,
+    Linked((ContentId, u64)),
+    Unlinked((ContentId, u64)),
+    /// The repository need not have it.
+    Absent,
 }
 
 fn gone(digest: &Digest) -> RegistryError {
@@ -129,20 +140,46 @@ impl<'a> ImageRestorer<'a> {
         if self.dry_run {
             return Ok(());
         }
-        let blobs = Blobs::new(manifests.backend.clone());
-        for part in parts {
-            for layer in &part.unlinked_layers {
-                if !blobs.mount(name, layer, None).await? {
-                    return Err(gone(layer));
-                }
-            }
-            let is_root = part.digest == *root;
-            if part.needs_push || (is_root && tag.is_none()) {
-                let origin = self.origin.clone().quiet_if(is_root && tag.is_some());
-                self.push(&part.digest, None, &origin).await?;
-            }
+
+        let layers: BTreeSet<_> = parts.iter().flat_map(|it| &it.unlinked_layers).collect();
+        let mounts = layers.into_iter().map(|layer| self.mount(layer));
+        run_side_by_side(REQUESTS_AT_ONCE, mounts).boxed().await?;
+
+        let (indexes, platforms): (Vec<&Part>, Vec<&Part>) = parts
+            .iter()
+            .filter(|part| part.needs_push || (part.digest == *root && tag.is_none()))
+            .partition(|part| part.is_index);
+        let pushes = platforms
+            .into_iter()
+            .map(|platform| self.push_part(platform, root, tag));
+        run_side_by_side(ITEMS_AT_ONCE, pushes).boxed().await?;
+
+        // An index may list an earlier one.
+        for index in indexes {
+            self.push_part(index, root, tag).await?;
         }
         Ok(())
+    }
+
+    async fn mount(&self, layer: &Digest) -> Result<(), RegistryError> {
+        let blobs = Blobs::new(self.manifests.backend.clone());
+        if blobs.mount(self.name, layer, None).await? {
+            Ok(())
+        } else {
+            Err(gone(layer))
+        }
+    }
+
+    /// The tag of the `root` reports its restoration, if it has one.
+    async fn push_part(
+        &self,
+        part: &Part,
+        root: &Digest,
+        tag: Option<&Tag>,
+    ) -> Result<(), RegistryError> {
+        let gets_tag = part.digest == *root && tag.is_some();
+        let origin = self.origin.clone().quiet_if(gets_tag);
+        self.push(&part.digest, None, &origin).await
     }
 
     /// Fails unless the manifest and its layers can be restored. Also returns the manifests in it.
@@ -166,25 +203,58 @@ impl<'a> ImageRestorer<'a> {
             needs_push: !is_linked,
             unlinked_layers: Vec::new(),
             sizes: vec![(ContentId::of(&digest), bytes.len() as u64)],
+            is_index: false,
             digest,
         };
-        for child in manifest.children() {
-            let (named, is_layer) = (&child.descriptor().digest, matches!(child, Child::Blob(_)));
-            if matches!(child, Child::Manifest(_))
-                && (former.all.contains(named)
-                    || backend.linked_manifest(name, named).await?.is_some())
-            {
-                below.push(named.clone());
-            } else if let Some(stored) = backend.linked_blob(name, named).await? {
-                part.sizes.push(self.sound_size(&stored, child).await?);
-            } else if is_layer && former.complete.contains(&part.digest) {
-                part.sizes.push(self.sound_size(named, child).await?);
-                part.unlinked_layers.push(named.clone());
-            } else if is_required(child, &backend.config.validation)? || (is_layer && !is_linked) {
-                return Err(unproven(named));
+
+        let children = manifest.children();
+        let lookups = children
+            .iter()
+            .map(|child| self.check_child(former, &part, *child));
+        let checked = run_side_by_side(REQUESTS_AT_ONCE, lookups).boxed().await?;
+
+        for (child, checked) in children.iter().zip(checked) {
+            let named = &child.descriptor().digest;
+            match checked {
+                CheckedChild::Manifest => below.push(named.clone()),
+                CheckedChild::Linked(size) => part.sizes.push(size),
+                CheckedChild::Unlinked(size) => {
+                    part.sizes.push(size);
+                    part.unlinked_layers.push(named.clone());
+                }
+                CheckedChild::Absent => {}
             }
         }
+        part.is_index = !below.is_empty();
         Ok((part, below))
+    }
+
+    async fn check_child(
+        &self,
+        former: &FormerManifests,
+        parent: &Part,
+        child: Child<'_>,
+    ) -> Result<CheckedChild, RegistryError> {
+        let backend = &self.manifests.backend;
+        let named = &child.descriptor().digest;
+        let is_layer = matches!(child, Child::Blob(_));
+
+        if matches!(child, Child::Manifest(_))
+            && (former.all.contains(named)
+                || backend.linked_manifest(self.name, named).await?.is_some())
+        {
+            return Ok(CheckedChild::Manifest);
+        }
+        if let Some(stored) = backend.linked_blob(self.name, named).await? {
+            return Ok(CheckedChild::Linked(self.sound_size(&stored, child).await?));
+        }
+        if is_layer && former.complete.contains(&parent.digest) {
+            return Ok(CheckedChild::Unlinked(self.sound_size(named, child).await?));
+        }
+        if is_required(child, &backend.config.validation)? || (is_layer && parent.needs_push) {
+            return Err(unproven(named));
+        }
+        Ok(CheckedChild::Absent)
     }
 
     async fn sound_size(
@@ -216,6 +286,12 @@ impl<'a> ImageRestorer<'a> {
         origin: &Origin,
     ) -> Result<(), RegistryError> {
         let (image, bytes) = ((self.name, digest, tag), self.bytes(digest).await?);
-        self.manifests.push_digest(image, bytes, origin, None).await
+        let rules = PushRules {
+            proves_writes: false,
+            ..PushRules::default()
+        };
+        self.manifests
+            .push_digest(image, bytes, origin, rules, None)
+            .await
     }
 }

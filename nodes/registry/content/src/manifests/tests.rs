@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::Config;
+use roadstead_images::{Missing, RegistryError};
+use roadstead_journal::Cause;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
@@ -14,11 +16,9 @@ use roadstead_util::system_clock;
 use crate::backend::Backend;
 use crate::backend::links::link_to;
 use crate::backend::open::{BackendParts, BackendRole};
-use crate::changes::{Cause, Origin};
+use crate::changes::Origin;
 use crate::content::Content;
-use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
-use crate::missing::Missing;
 
 struct Fixture {
     registry: Arc<Content>,

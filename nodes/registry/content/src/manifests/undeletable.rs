@@ -4,13 +4,13 @@ use std::collections::HashSet;
 
 use futures::FutureExt as _;
 use futures::future::try_join_all;
+use roadstead_images::RegistryError;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{TagEntry, read_tags};
 use roadstead_storage_driver::layout;
 use roadstead_util::walk_children_first;
 
 use super::Manifests;
-use crate::error::RegistryError;
 
 /// Images read at a time. The subject index is used only for more, since its first search reads the whole repository.
 const AT_ONCE: usize = 32;
@@ -19,7 +19,7 @@ impl Manifests {
     /// Fails unless clients may delete this manifest or blob.
     pub async fn check_deletable(&self, name: &Name, digest: &Digest) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
-        let rules = &self.backend.rules.immutable;
+        let rules = self.backend.rules.immutable.get();
         if !rules.has_undeletable_in(name) {
             return Ok(());
         }

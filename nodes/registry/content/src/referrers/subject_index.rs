@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use roadstead_images::{KnownReferences, ManifestReader, ReferenceIndex, RegistryError};
 use roadstead_oci::{Digest, Manifest, MediaType, Name, References};
 use roadstead_repository::{DigestIds, list_revisions, revision_times};
 use roadstead_storage_driver::StoreError;
@@ -20,8 +21,6 @@ use tokio::time::Instant;
 
 use super::records::{self, Outline, SavedSearch};
 use crate::backend::Backend;
-use crate::error::RegistryError;
-use crate::manifest_reader::ManifestReader;
 
 /// Repositories in the index, and manifests of all together: about 50 MB if they are plain images.
 const REPOSITORIES: usize = 1024;
@@ -135,7 +134,7 @@ impl SubjectIndex {
         if let Some(index) = index {
             index.add(digest, Some(manifest), bytes);
         }
-        if !self.backend.is_on_bucket() {
+        if !self.backend.store.kind().is_bucket() {
             return Ok(());
         }
         if (self.pushes.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(PUSHES_PER_SEARCH) {
@@ -156,7 +155,7 @@ impl SubjectIndex {
         name: &Name,
         is_exact: bool,
     ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
-        let (is_on_bucket, mut modified) = (self.backend.is_on_bucket(), None);
+        let (is_on_bucket, mut modified) = (self.backend.store.kind().is_bucket(), None);
         if !is_on_bucket || !self.repositories.lock().contains_key(name) {
             let times = revision_times(&*self.backend.store, name).await?;
             if times.is_empty() {
@@ -192,7 +191,7 @@ impl SubjectIndex {
         modified: Option<Vec<SystemTime>>,
     ) -> BoxFuture<'static, Result<Search, RegistryError>> {
         let (this, name, index) = (Arc::clone(self), name.clone(), Arc::clone(index));
-        let is_on_bucket = self.backend.is_on_bucket();
+        let is_on_bucket = self.backend.store.kind().is_bucket();
         let many = if is_on_bucket { MANY_IN_BUCKET } else { MANY };
         async move {
             let (store, known, began) = (&*this.backend.store, &index.known, Instant::now());
@@ -235,6 +234,16 @@ impl SubjectIndex {
     }
 }
 
+impl ReferenceIndex for SubjectIndex {
+    fn of_repository(self: Arc<Self>, name: &Name) -> BoxFuture<'_, Option<KnownReferences>> {
+        Box::pin(async move {
+            let subjects = self.searched(name, false).await.ok()??;
+            let known: KnownReferences = Box::new(move |digest| subjects.references(digest));
+            Some(known)
+        })
+    }
+}
+
 impl RepositorySubjects {
     /// The manifests with this subject that may have this artifact type, in order. Some may be deleted.
     pub fn referrers(&self, subject: &Digest, kind: Option<&str>) -> Vec<Digest> {
@@ -245,7 +254,7 @@ impl RepositorySubjects {
     }
 
     /// The references of a manifest to other manifests. `None` if it has to be read for them.
-    pub(crate) fn references(&self, digest: &Digest) -> Option<References> {
+    pub fn references(&self, digest: &Digest) -> Option<References> {
         let (known, mut found) = (self.known.lock(), References::default());
         if let Some(((subject, entries), _)) = known.outlines.get(digest) {
             found.subjects.extend(subject.clone());

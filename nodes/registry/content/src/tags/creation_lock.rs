@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use roadstead_images::RegistryError;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{StoreError, StorePath};
@@ -16,7 +17,6 @@ use roadstead_util::{Backoff, jitter};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
-use crate::error::RegistryError;
 
 /// The longest wait for the lock. After it, the client has to try again.
 const TIMEOUT: Duration = Duration::from_secs(20);

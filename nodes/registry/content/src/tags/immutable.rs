@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use roadstead_images::RegistryError;
+use roadstead_journal::LinkChange;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::list_tags;
 use roadstead_storage_driver::Existing;
@@ -13,10 +15,22 @@ use tokio::sync::OnceCell;
 
 use super::Tags;
 use super::creation_lock::CreationLock;
-use super::writer::TagEditor;
+use super::editor::TagEditor;
 use crate::backend::gc_guard::GcGuard;
-use crate::error::RegistryError;
 use crate::stripes::StripedLocks;
+
+/// The tags that a push must not give another image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Immutability {
+    /// The immutable tags, and those that can be restored with another image. The push is refused before it stores anything.
+    #[default]
+    Enforced,
+    /// The immutable tags that exist when the push writes them.
+    EnforcedByStore,
+    /// Any tag that exists, whether or not a rule names it.
+    AllTags,
+    Ignored,
+}
 
 /// Makes the pushes of this process take turns in creating immutable tags.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +43,7 @@ pub(crate) struct TagCreations {
 
 impl Tags {
     pub fn is_immutable(&self, name: &Name, tag: &Tag) -> bool {
-        self.backend.rules.immutable.contains(name, tag)
+        self.backend.rules.immutable.get().contains(name, tag)
     }
 
     /// Fails if one of these tags is immutable and has another image, or can be restored with another one.
@@ -53,8 +67,14 @@ impl Tags {
         &self,
         editor: &mut TagEditor<'_>,
         guard: &GcGuard,
-        (name, digest, tags): (&Name, &Digest, &[Tag]),
+        name: &Name,
+        digest: &Digest,
+        changes: &[LinkChange],
     ) -> Result<(), RegistryError> {
+        let tags: &[Tag] = &changes
+            .iter()
+            .filter_map(LinkChange::tag)
+            .collect::<Vec<_>>();
         if tags.is_empty() {
             return Ok(());
         }
@@ -74,7 +94,10 @@ impl Tags {
         };
         let free = self.check_free(editor, name, digest, tags).await;
         if free.is_ok() {
-            let links = tags.iter().map(|it| (it.clone(), Existing::Keep)).collect();
+            let links = changes
+                .iter()
+                .map(|change| (change.clone(), Existing::Keep));
+            let links = links.collect();
             editor.write(guard, digest, links, &[]).await?;
         }
         if let Some(lock) = lock {
@@ -137,7 +160,7 @@ impl Tags {
 impl Tags {
     /// Whether a deletion of the tag is refused, or needs a warning.
     pub fn is_protected(&self, name: &Name, tag: &Tag) -> bool {
-        self.backend.rules.immutable.is_undeletable(name, tag)
+        self.backend.rules.immutable.get().is_undeletable(name, tag)
             || (self.is_immutable(name, tag) && !self.backend.is_mirrored(name))
     }
 
@@ -151,7 +174,7 @@ impl Tags {
 
     /// Fails for a tag of a rule with `deletable: false`.
     pub fn check_deletable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        if self.backend.rules.immutable.is_undeletable(name, tag) {
+        if self.backend.rules.immutable.get().is_undeletable(name, tag) {
             let (name, tag) = (name.clone(), tag.clone());
             return Err(RegistryError::TagUndeletable { name, tag });
         }
@@ -160,7 +183,7 @@ impl Tags {
 
     /// The immutable tags that the repository has.
     pub async fn immutable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
-        if !self.backend.rules.immutable.has_repository(name) {
+        if !self.backend.rules.immutable.get().has_repository(name) {
             return Ok(Vec::new());
         }
         let mut tags = list_tags(&*self.backend.store, name, None, usize::MAX).await?;

@@ -1,12 +1,15 @@
-//! Moving tags in a cluster: a delayed push does not undo a newer one.
+//! Moving tags: a delayed push does not undo a newer one.
 //!
-//! A node may be paused at any point of a push, for any time. Its client pushes to another node meanwhile, and moves
-//! the tag. So a push first reads the versions of its tags, and the store moves a tag only if it has no newer version.
+//! A node may be paused at any point of a push, for any time, and a bucket may carry out a write after its connection has
+//! broken. The client pushes again meanwhile, and moves the tag. So a push first reads the versions of its tags, and the
+//! store moves a tag only if it has no newer version.
 //! If it has one, both pushes were in progress at the same time: this push counts as the earlier one, and succeeds as
 //! if the newer one had moved the tag right after it.
 
 use std::sync::Arc;
 
+use roadstead_images::RegistryError;
+use roadstead_journal::LinkChange;
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Existing, FileVersion, StoreError, layout};
@@ -14,11 +17,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Tags;
-use super::writer::{TagEditor, currents};
+use super::editor::{TagEditor, currents};
+use super::immutable::Immutability;
 use crate::abandoned_requests::refuse_abandoned_before;
 use crate::backend::gc_guard::GcGuard;
-use crate::changes::{Cause, Origin};
-use crate::error::RegistryError;
+use crate::changes::Origin;
 
 /// A manifest of a repository, and the tags that a push points to it.
 #[derive(Clone, Copy)]
@@ -39,10 +42,6 @@ pub struct TagMoves {
     read_at: Option<Instant>,
     /// The digests that the tags had, or nothing until they are read.
     pub(crate) old: Vec<Option<Digest>>,
-    /// The push gives a tag to an image that is already stored, and must not replace an existing tag.
-    pub(crate) is_retagging: bool,
-    /// The tags lead to a complete image, although the push has failed.
-    pub(crate) are_confirmed: bool,
 }
 
 #[derive(Debug)]
@@ -51,13 +50,13 @@ struct ReadVersions {
     at: Instant,
 }
 
-/// How a push writes each of its tags. The images that they displace are noted for an undo.
+/// How a push writes each of its tags. Their changes are recorded.
 #[derive(Debug)]
 pub(crate) struct PlannedMoves<'a> {
     moves: &'a mut TagMoves,
     /// Immutable and restored tags, which must not replace another image.
-    to_create: Vec<Tag>,
-    to_replace: Vec<(Tag, Existing)>,
+    to_create: Vec<LinkChange>,
+    to_replace: Vec<(LinkChange, Existing)>,
 }
 
 impl TagMoves {
@@ -80,21 +79,16 @@ impl TagMoves {
     pub(crate) fn are_new(&self) -> bool {
         !self.seen.is_empty() && !self.seen.iter().any(FileVersion::exists)
     }
-
-    /// Whether the push is refused if an immutable tag points to another image.
-    pub(crate) fn respects_immutable(&self, cause: Cause) -> bool {
-        match cause {
-            Cause::Mirror => false,
-            Cause::Replica => self.are_new(),
-            _ => true,
-        }
-    }
 }
 
 impl Tags {
-    /// Starts to read the versions of the tags, which a single registry does not need. Call it before the push is admitted.
+    /// Starts to read the versions of the tags. Call it before the push is admitted.
     pub fn begin_moves(&self, name: &Name, tags: &[Tag]) -> TagMoves {
-        if tags.is_empty() || self.backend.lease.is_single_registry() {
+        // In the directory of a single registry, each write has ended before its push does.
+        let backend = &self.backend;
+        let has_late_writes =
+            backend.store.kind().is_bucket() || !backend.lease.is_single_registry();
+        if tags.is_empty() || !has_late_writes {
             return TagMoves::default();
         }
 
@@ -115,8 +109,7 @@ impl Tags {
         }
     }
 
-    /// Reads the digests that a push replaces, once. An unreadable link fails the push only if its image must be kept
-    /// for an undo; otherwise the push repairs it.
+    /// Reads the digests that a push replaces, once.
     pub(crate) async fn read_old(
         &self,
         moves: &mut TagMoves,
@@ -129,27 +122,48 @@ impl Tags {
 
         let store = &self.backend.store;
         let links = currents(name, tags);
-        let contents = store.get_each(&links, layout::LINK_LIMIT).await;
-        for content in contents.unwrap_or_else(|error| vec![Err(error)]) {
-            let old = match content {
+        let contents = store.get_each(&links, layout::LINK_LIMIT).await?;
+
+        let mut old = Vec::new();
+        for (tag, content) in tags.iter().zip(contents) {
+            old.push(match content {
                 Ok(link) => layout::link_target(&link),
                 Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => None,
-                Err(error) if self.undo_period(name).is_some() => return Err(error),
-                Err(_unreadable) => None,
-            };
-            moves.old.push(old);
+                Err(error) => Some(Box::pin(self.last_recorded(name, tag, error)).await?),
+            });
         }
+        moves.old = old;
         Ok(())
     }
 
-    /// Takes the steps before [`move_to`](Self::move_to) that need no stored manifest, and change no tag.
+    /// The image of a tag whose link cannot be read, so that a push can repair the link. Fails if the history has none.
+    async fn last_recorded(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        unreadable: StoreError,
+    ) -> Result<Digest, StoreError> {
+        // A bucket has no damaged links, only failed requests.
+        if self.backend.store.kind().is_bucket() {
+            return Err(unreadable);
+        }
+
+        let mut history = self.backend.journal.read(name, Some(tag)).await?;
+        let last = history.entries.pop().and_then(|entry| entry.new);
+        last.ok_or(unreadable)
+    }
+
+    /// Takes the steps before [`move_to`](Self::move_to) that need no stored manifest, and change no tag. The last one records
+    /// `changes`, after it has given them the former images.
     pub(crate) async fn plan_moves<'a>(
         &self,
-        origin: &Origin,
+        editor: &mut TagEditor<'_>,
+        immutability: Immutability,
         moves: &'a mut TagMoves,
         target: TaggedManifest<'_>,
+        changes: &mut [LinkChange],
     ) -> Result<PlannedMoves<'a>, RegistryError> {
-        let TaggedManifest { name, digest, tags } = target;
+        let TaggedManifest { name, tags, .. } = target;
         self.read_old(moves, name, tags).await?;
 
         if let Some(versions) = moves.versions.take() {
@@ -160,26 +174,29 @@ impl Tags {
 
         let mut to_create = Vec::new();
         let mut to_replace = Vec::new();
-        let mut old_digests = Vec::new();
-        for (index, tag) in tags.iter().cloned().enumerate() {
-            let is_immutable =
-                moves.respects_immutable(origin.cause) && self.is_immutable(name, &tag);
-            if is_immutable || moves.is_retagging {
-                to_create.push(tag);
+        for change in &mut *changes {
+            let Some(index) = change.tag().and_then(|tag| tags.binary_search(&tag).ok()) else {
                 continue;
-            }
-
-            let old = moves.old.get(index).cloned().flatten();
-            old_digests.push((tag.clone(), old));
-
-            let existing = match moves.seen.get(index) {
-                Some(version) => Existing::KeepNewer(version.clone()),
-                None => Existing::Replace,
             };
-            to_replace.push((tag, existing));
+            change.old = moves.old.get(index).cloned().flatten();
+
+            let is_kept = match immutability {
+                Immutability::Ignored => false,
+                Immutability::Enforced | Immutability::EnforcedByStore => {
+                    self.is_immutable(name, &tags[index])
+                }
+                Immutability::AllTags => true,
+            };
+            match moves.seen.get(index) {
+                _ if is_kept => to_create.push(change.clone()),
+                Some(seen) => to_replace.push((change.clone(), Existing::KeepNewer(seen.clone()))),
+                None => to_replace.push((change.clone(), Existing::Replace)),
+            }
         }
 
-        Box::pin(self.keep_moves_undoable(name, digest, old_digests)).await?;
+        if !tags.is_empty() {
+            editor.record(changes.to_vec()).await?;
+        }
         Ok(PlannedMoves {
             moves,
             to_create,
@@ -207,7 +224,7 @@ impl Tags {
 
         // Creates immutable and restored tags first, so that no tag moves if one of them has another image.
         let creation = self
-            .create(editor, guard, (name, digest, &planned.to_create))
+            .create(editor, guard, name, digest, &planned.to_create)
             .await;
         if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {
             tracing::debug!(target: "recovery", "another image has taken the tag to create");

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_storage_driver::StoreError;
@@ -22,7 +23,6 @@ use tokio::time::{sleep, timeout};
 use super::Tags;
 use crate::backend::gc_guard::revision;
 use crate::cache_invalidation::AnnouncedRemoval;
-use crate::error::RegistryError;
 
 /// A bucket may carry out a removal for this long after it was sent: then its signature has expired.
 const LATE_REMOVAL: Duration = Duration::from_secs(30);
@@ -128,7 +128,7 @@ impl Tags {
     /// Call it before reading the tags for the last time, and without a lock for which pushes wait.
     pub async fn fence(&self, name: &Name, tags: &[Tag]) -> Result<RemovalFence, RegistryError> {
         let backend = &self.backend;
-        if tags.is_empty() || !backend.is_on_bucket() {
+        if tags.is_empty() || !backend.store.kind().is_bucket() {
             return Ok(RemovalFence::default());
         }
 
@@ -151,7 +151,7 @@ impl Tags {
 
     /// As [`fence`](Self::fence), in a single registry whose pushes the caller has already locked out.
     pub(crate) fn fence_in_process(&self, name: &Name, tags: &[Tag]) -> RemovalFence {
-        if !self.backend.is_on_bucket() {
+        if !self.backend.store.kind().is_bucket() {
             return RemovalFence::default();
         }
 
@@ -167,7 +167,7 @@ impl Tags {
     /// waits for it.
     pub(crate) fn is_fenced(&self, name: &Name, tags: &[Tag]) -> bool {
         let invalidation = self.backend.collection.invalidation();
-        self.backend.is_on_bucket()
+        self.backend.store.kind().is_bucket()
             && markers(name, tags)
                 .iter()
                 .any(|marker| self.fenced.contains(marker) || invalidation.is_pending(marker))

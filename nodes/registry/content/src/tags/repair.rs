@@ -1,5 +1,7 @@
 //! Rewriting the damaged link of a tag.
 
+use roadstead_images::RegistryError;
+use roadstead_journal::{Cause, LinkChange};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::{Existing, layout};
 use roadstead_verify::intended_target;
@@ -7,8 +9,7 @@ use roadstead_verify::intended_target;
 use super::Tags;
 use super::writer::TagEdit;
 use crate::backend::gc_guard::manifest_objects;
-use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
-use crate::error::RegistryError;
+use crate::changes::{Origin, TagUpdate};
 
 impl Tags {
     /// Points a tag with a damaged link to the manifest that it provably had; with `pushed`, only if that is this
@@ -31,6 +32,7 @@ impl Tags {
         let mut guard = backend.register_write(manifest_objects(name, &intended));
         backend.admit_upload(&mut guard).await?;
         let (digest, mut origin) = (&intended, Origin::of(Cause::Repair));
+        origin.reporting.is_local = true;
         let history = Box::pin(backend.journal.push_times(name, Some(tag))).await;
         let link = layout::tag_current(name, tag);
         let file = backend.store.modified(&link).await?;
@@ -41,7 +43,7 @@ impl Tags {
         let change = LinkChange::new(Reference::Tag(tag.clone()), current, Some(digest.clone()));
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
-                let links = vec![(tag.clone(), Existing::KeepNewer(seen))];
+                let links = vec![(change.clone(), Existing::KeepNewer(seen))];
                 editor.write(&guard, digest, links, &[]).await?;
                 editor.changes = vec![change];
                 Ok(())

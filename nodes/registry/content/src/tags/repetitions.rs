@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use roadstead_http_server::RequestHandle;
+use roadstead_images::RegistryError;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::store_time;
 use roadstead_storage_driver::budget::RequestBudget;
@@ -23,7 +24,6 @@ use super::Tags;
 use super::moves::{TagMoves, TaggedManifest};
 use crate::abandoned_requests::refuse_abandoned;
 use crate::client;
-use crate::error::RegistryError;
 
 /// A file's name has whole seconds, and must not end early.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -187,7 +187,7 @@ impl Tags {
 
     /// A directory refuses the late writes of a lost node, and a single registry has no other node.
     fn has_late_attempts(&self) -> bool {
-        self.backend.is_on_bucket() && !self.backend.lease.is_single_registry()
+        self.backend.store.kind().is_bucket() && !self.backend.lease.is_single_registry()
     }
 
     async fn store_seconds(&self) -> Result<Duration, StoreError> {

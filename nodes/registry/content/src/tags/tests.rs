@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
+use roadstead_journal::{Cause, LinkChange};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Reference};
 use roadstead_storage_driver::{FilesystemDriver, MeteredDriver};
@@ -15,7 +16,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
-use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
+use crate::changes::{Origin, TagUpdate};
 use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 

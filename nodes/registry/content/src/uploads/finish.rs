@@ -31,7 +31,7 @@ impl Uploads {
     /// Lets the end share an entry of the Raft log with the next blob of the push. In a directory, that blob comes within
     /// the wait of [`finish`](Self::finish).
     pub(super) fn finish_with_next_blob(&self, session: SessionId) {
-        if self.backend.lease.is_single_registry() || !self.backend.is_on_bucket() {
+        if self.backend.lease.is_single_registry() || !self.backend.store.kind().is_bucket() {
             return self.finish(session);
         }
 

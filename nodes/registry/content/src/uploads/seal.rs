@@ -1,6 +1,7 @@
 //! Closing an upload: its bytes are checked against the digest and become a blob of the repository.
 
 use roadstead_cache::{CacheKey, CachedDescriptor};
+use roadstead_images::{Missing, RegistryError};
 use roadstead_metadata_client::{Command, Outcome, Segment, SessionId, SessionOrigin};
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage_driver::{PublishAttempt, StagedUpload, StoreError};
@@ -9,8 +10,6 @@ use super::session::UploadPhase;
 use super::small::is_unstaged;
 use super::{Chunk, StagedChunk, Uploads, refusal};
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
-use crate::error::RegistryError;
-use crate::missing::Missing;
 use crate::receive::hash;
 
 /// The segments of a blob whose digest was verified.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use roadstead_images::{Missing, RegistryError};
 use roadstead_metadata_client::{
     Command, Outcome, Segment, SessionOrigin, SessionStatus as Record,
 };
@@ -10,8 +11,6 @@ use roadstead_storage_driver::Driver;
 
 use super::Uploads;
 use super::small::UNSTAGED;
-use crate::error::RegistryError;
-use crate::missing::Missing;
 use crate::upload_token;
 use crate::upload_token::UploadState;
 

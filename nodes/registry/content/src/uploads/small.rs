@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::try_join;
 use futures::{FutureExt as _, TryFutureExt as _};
 use roadstead_http_server::body::Body;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage_driver::{Put, StagedUpload, layout};
@@ -19,7 +20,6 @@ use tokio_util::sync::CancellationToken;
 use super::session::UploadSession;
 use super::{Chunk, Uploads, refusal};
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
-use crate::error::RegistryError;
 use crate::receive::hash;
 
 /// The largest blob that skips staging. It fits into the memory that each upload may use.
@@ -172,7 +172,7 @@ impl Uploads {
         let created = store.put_new(put).await.map_err(RegistryError::from);
         let is_new = created.inspect_err(|it| self.backend.write_failed(it))?;
         if is_new {
-            self.backend.health.refusals.write_succeeded();
+            self.backend.storage.refusals.write_succeeded();
         }
         let is_stored = is_new
             || store

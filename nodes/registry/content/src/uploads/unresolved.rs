@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{Command, Metadata, Outcome, Segment};
 
 use super::Uploads;
-use crate::error::RegistryError;
 
 /// The most segments that are remembered. Further ones are left to the purge of old uploads.
 const CAPACITY: usize = 10_000;

@@ -7,12 +7,12 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason, is_posted};
 use roadstead_config::GcSettings;
-use roadstead_content::{Backend, CollectionTracker, CollectionView, hold_periods};
+use roadstead_content::{Backend, CollectionTracker, CollectionView};
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, GcObject, Lease, MAX_GC_OBJECTS, Metadata,
 };
 use roadstead_mirror::{Evictor, Mirrors};
-use roadstead_repository::{CollectEvent, HoldPeriods};
+use roadstead_repository::CollectEvent;
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use tokio::sync::{MutexGuard, Notify, oneshot};
@@ -34,7 +34,6 @@ pub struct Collector {
     pub(super) state: CollectionTracker,
     pub(super) lease: Lease,
     pub evictor: Evictor,
-    pub(super) periods: HoldPeriods,
     pub(super) settings: GcSettings,
     /// The settings that seem mistyped, and have switched collections off.
     pub(super) refusal: Option<String>,
@@ -58,7 +57,6 @@ impl Collector {
             state: backend.collection.clone(),
             lease: backend.lease.clone(),
             evictor: mirrors.evictor(),
-            periods: hold_periods(&backend.config),
             settings: backend.config.gc,
             refusal: backend.config.suspects.collection(),
             metrics,

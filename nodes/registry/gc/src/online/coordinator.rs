@@ -417,7 +417,7 @@ impl Coordinator {
             only,
             limit,
             mirrors: evictor.repositories(),
-            periods: self.collector.periods,
+            periods: self.collector.backend.hold_periods(),
             unsaved_uses: &evictor.content.pulls.unsaved_uses(),
             journal: Some(&evictor.content.backend.journal),
             may_be_empty: !evictor.is_directory(),

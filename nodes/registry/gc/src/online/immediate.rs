@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use roadstead_admin::StopReason;
-use roadstead_content::{Backend, Maintenance, unfinished_bytes};
+use roadstead_content::{Backend, Maintenance};
 use roadstead_metadata_client::{CollectionRun, GcObject, Timestamp};
+use roadstead_quotas::unfinished_bytes;
 use roadstead_repository::CollectEvent;
 use roadstead_storage_driver::Driver;
 use roadstead_util::scaled;

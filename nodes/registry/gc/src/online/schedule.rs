@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
+use roadstead_admin::{Job, Needs, NextRun, Schedule, StopReason, Turn};
 use tokio_util::sync::CancellationToken;
 
 use super::computing::beside_other_tasks;
@@ -17,6 +17,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 impl Job for Coordinator {
     const NAME: &str = "garbage collection";
+    const NEEDS: Needs = Needs::WritesUnlessRequested;
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -27,14 +28,12 @@ impl Job for Coordinator {
         }
     }
 
-    fn is_paused(&self) -> bool {
-        self.collector.backend.is_read_only()
-    }
-
     /// An open run is finished, even if this node's configuration schedules none.
     async fn poll(&mut self) -> bool {
         let is_requested = !self.collector.record.lock().await.open.is_empty();
-        is_requested || (self.has_open_run() && !self.is_paused()) || self.is_eviction_due()
+        is_requested
+            || (self.has_open_run() && !self.collector.backend.is_read_only())
+            || self.is_eviction_due()
     }
 
     async fn woken(&mut self) {

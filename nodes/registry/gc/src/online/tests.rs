@@ -27,8 +27,7 @@ async fn collector(content: &Arc<Content>) -> Collector {
 async fn collect(collector: Collector, settings: GcSettings, drain: CancellationToken) {
     let scheduler = Scheduler {
         problems: roadstead_util::Problems::default(),
-        store: Arc::clone(&collector.store),
-        lease: collector.lease.clone(),
+        storage: collector.backend.storage.clone(),
         collection: collector.state.clone(),
         drain,
     };

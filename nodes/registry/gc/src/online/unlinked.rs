@@ -88,7 +88,7 @@ impl Coordinator {
             only: Some(only),
             limit: MOST_NAMED,
             mirrors: evictor.repositories(),
-            periods: self.collector.periods,
+            periods: self.collector.backend.hold_periods(),
             unsaved_uses: &[],
             journal: Some(&evictor.content.backend.journal),
             may_be_empty: !evictor.is_directory(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_content::{Cause, Content, ManifestPush, Origin};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, PushRules};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
@@ -69,7 +69,7 @@ impl TestStore {
         };
         self.registry
             .manifests
-            .push_from(push, &Origin::of(Cause::Push), None)
+            .push_from(push, &Origin::of(Cause::Push), PushRules::default())
             .await
             .unwrap();
         digest

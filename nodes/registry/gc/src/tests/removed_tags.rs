@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_content::Journal;
+use roadstead_journal::Journal;
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::{

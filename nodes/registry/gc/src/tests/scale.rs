@@ -12,7 +12,7 @@ use roadstead_repository::{HoldPeriods, Inventory, MirrorScope};
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed, StoreError, StorePath,
+    ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed, StoreError, StoreKind, StorePath,
     UploadStore, UploadWriter,
 };
 
@@ -151,6 +151,10 @@ fn parts(path: &StorePath) -> Vec<&str> {
 impl FileStore for SimulatedStore {
     fn name(&self) -> &'static str {
         "simulated"
+    }
+
+    fn kind(&self) -> StoreKind {
+        StoreKind::Bucket
     }
     async fn stat(&self, _path: &StorePath) -> Result<Stat> {
         panic!("a path is checked alone")

@@ -8,13 +8,14 @@ use roadstead_admin::{
     AdminClient, AdminCommand, AdminError, AdminReply, Handler as _, Mailbox, Replies,
     RetentionCommand, post_command,
 };
+use roadstead_commands::MirrorCommand;
 use roadstead_config::{Config, GcSettings};
 use roadstead_content::Content;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
     EpochHook as _, LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH,
 };
-use roadstead_mirror::{MirrorCommand, Mirrors, Upstreams};
+use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::CollectOptions;
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};

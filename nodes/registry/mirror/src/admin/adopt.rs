@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
+use roadstead_commands::{ImageName, ImageOutcome, ImageResult};
 use roadstead_oci::Reference;
 use roadstead_repository::{DigestId, FetchRecord, Inventory, MirrorHoldings, MirrorScope};
 
-use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
+use super::{MirrorAdmin, OperatorError, done};
 
 impl MirrorAdmin {
     /// The repositories with content that no mirror is known to have fetched.

@@ -1,17 +1,18 @@
 //! Lists, pins and evicts cached images.
 
 use futures::StreamExt as _;
+use roadstead_commands::{
+    CachedImage, ImageName, ImageOutcome, ImageResult, MirrorReply, MirrorSpaceStatus,
+};
 use roadstead_content::RegistryError;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{Inventory, MirrorScope, read_tags};
 
-use super::{
-    ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
-};
+use super::{MirrorAdmin, OperatorError, Replies, done};
 use crate::eviction::pins::PinnedImages;
-use crate::eviction::requested::{CacheSnapshot, CachedImage, RequestedEviction, TaggedImages};
-use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};
+use crate::eviction::requested::{CacheSnapshot, RequestedEviction, TaggedImages};
+use crate::eviction::{CachedAmount, pins};
 use crate::pull::{ImageWalk, Platforms};
 use crate::waiting::WaitRecord;
 

@@ -1,12 +1,10 @@
 //! Downloads images before clients ask for them.
 
+use roadstead_commands::{ImageName, ImageOutcome, ImageResult, MirrorReply, WantedPlatform};
 use roadstead_oci::Reference;
 use roadstead_util::format_size;
 
-use super::{
-    ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
-};
-use crate::platform::WantedPlatform;
+use super::{MirrorAdmin, OperatorError, Replies, done};
 use crate::pull::{ImageWalk, Platforms};
 
 /// The tag that docker assumes.

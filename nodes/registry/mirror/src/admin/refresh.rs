@@ -1,8 +1,9 @@
 //! Compares tags with the upstream registry when an operator asks for it.
 
+use roadstead_commands::{ImageName, ImageOutcome, ImageResult};
 use roadstead_oci::{Digest, Reference, Tag};
 
-use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
+use super::{MirrorAdmin, OperatorError, done};
 use crate::pull::MirroredRepository;
 use crate::waiting::WaitRecord;
 

@@ -1,40 +1,15 @@
 //! The cache of one mirror: its rules, its pins and its space.
 
 use parking_lot::Mutex;
+use roadstead_commands::{MirrorSpaceStatus, UnmanagedRepository};
 use roadstead_config::MirrorSettings;
 use roadstead_oci::{GlobKind, Globs, Name};
 use roadstead_repository::{CachedRepository, Inventory, MirrorScope};
-use serde::{Deserialize, Serialize};
 
 use super::pins::PinnedImages;
 use super::plan::{CachedAmount, KeepRules, UsedRepository};
 use super::space::SpaceAccount;
-use super::unmanaged::UnmanagedRepository;
-use crate::traffic::{MirrorTraffic, TrafficAccount};
-
-/// The space that a mirror takes, and its traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorSpaceStatus {
-    /// The path of its repositories; empty for `proxy`.
-    pub mirror: String,
-    /// The URL of the mirrored registry.
-    pub upstream: String,
-    pub images: u64,
-    pub bytes: u64,
-    /// `maxsize`.
-    pub limit: Option<u64>,
-    /// The sum over all nodes.
-    #[serde(default)]
-    pub traffic: MirrorTraffic,
-    /// Not part of `images` and `bytes`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unmanaged: Vec<UnmanagedRepository>,
-    /// Images and bytes that this process has evicted.
-    #[serde(skip)]
-    pub evicted_images: u64,
-    #[serde(skip)]
-    pub evicted_bytes: u64,
-}
+use crate::traffic::TrafficAccount;
 
 #[derive(Debug)]
 pub(crate) struct MirrorCache {

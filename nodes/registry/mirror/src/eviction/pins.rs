@@ -10,13 +10,13 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_commands::ImageName;
 use roadstead_content::{Content, RegistryError};
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
 use roadstead_repository::{DigestId, Inventory};
 use roadstead_storage_driver::layout::own::MIRROR_PINS;
 use roadstead_storage_driver::{Driver, Optional as _, StoreError, StorePath, layout};
 
-use crate::image_name::ImageName;
 use crate::stored_images::StoredImages;
 
 const HEADER: &str = "roadstead pin 1\n";

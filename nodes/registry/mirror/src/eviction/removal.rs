@@ -20,7 +20,10 @@ impl Evictor {
     ) -> Result<(), RegistryError> {
         let (content, name) = (&*self.content, &links.repository);
         let removals = links.manifests.iter().map(|id| async move {
-            let (digest, origin) = (inventory.digest(*id), Origin::of(Cause::Eviction));
+            let (digest, origin) = (
+                inventory.digest(*id),
+                Origin::of(Cause::Eviction).best_effort(),
+            );
             let changes = content
                 .manifests
                 .remove(name, &digest, &origin, None)

@@ -2,50 +2,20 @@
 
 use std::collections::{HashMap, HashSet};
 
+use roadstead_commands::{CachedImage, ImageName};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_repository::{CachedRepository, DigestId, Inventory, MirrorScope};
 use roadstead_storage_driver::Optional as _;
-use serde::{Deserialize, Serialize};
 
 use super::image_graph::{ImageGraph, UsedSpace};
 use super::pins::PinnedImages;
 use super::plan::{EvictedLinks, UsedRepository};
 use super::{CachedAmount, Evictor, evicted_data};
 use crate::error::OperatorError;
-use crate::image_name::ImageName;
-use crate::waiting::WaitingImage;
 
 /// The tags of a repository, with the digests of their manifests.
 pub(crate) type TaggedImages = Vec<(Tag, Digest)>;
-
-/// An image that a mirror keeps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CachedImage {
-    pub image: ImageName,
-    /// `None` for a pinned image that is not stored.
-    pub digest: Option<Digest>,
-    /// With the layers that it shares with others.
-    pub bytes: u64,
-    pub unused_seconds: Option<u64>,
-    pub pinned: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub waiting: Option<WaitingImage>,
-}
-
-impl CachedImage {
-    /// A pinned image that is not among the cached ones, so its size and last use are unknown.
-    pub(crate) fn of_pin(image: ImageName, digest: Option<Digest>) -> Self {
-        Self {
-            image,
-            digest,
-            bytes: 0,
-            unused_seconds: None,
-            pinned: true,
-            waiting: None,
-        }
-    }
-}
 
 /// The content that an operator has evicted.
 #[derive(Debug, PartialEq, Eq)]

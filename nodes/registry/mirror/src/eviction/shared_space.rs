@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use roadstead_commands::{MirrorSpaceStatus, MirrorTraffic};
 use roadstead_config::Config;
 use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own::MIRROR_SIZES;
@@ -16,8 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::space::SpaceReport;
-use super::{Evictor, MirrorCaches, MirrorSpaceStatus};
-use crate::traffic::MirrorTraffic;
+use super::{Evictor, MirrorCaches};
 
 /// Interval between reports in a bucket, where each costs money. In this time, the mirrors may exceed their limits by what
 /// the other nodes store.

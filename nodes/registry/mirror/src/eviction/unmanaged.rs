@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use roadstead_commands::UnmanagedRepository;
 use roadstead_config::Config;
 use roadstead_oci::Name;
 use roadstead_repository::{
@@ -10,21 +11,12 @@ use roadstead_repository::{
 };
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::system_clock;
-use serde::{Deserialize, Serialize};
 
 use super::MirrorCaches;
 
 /// Repositories that one pass names in the log, and that a mirror names in its status and metrics.
 const LOGGED: usize = 20;
 const REPORTED: usize = 1000;
-
-/// A repository below a mirror with content that no mirror is known to have fetched.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UnmanagedRepository {
-    pub repository: Name,
-    /// 0 if it has only layers of that kind.
-    pub images: u64,
-}
 
 /// The fetched content of each repository, and the repositories that have other content.
 fn split(all: Vec<MirrorHoldings>) -> (Vec<CachedRepository>, Vec<UnmanagedRepository>) {

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use roadstead_commands::ImageName;
 use roadstead_content::{Cause, Origin, RegistryError, fetched};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
@@ -17,7 +18,6 @@ use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::{Evictor, pins};
-use crate::image_name::ImageName;
 
 const FILE_LIMIT: usize = 256;
 
@@ -85,7 +85,7 @@ impl<'a> CachedTag<'a> {
         }
 
         // The tag's record stays until it is stale: another node may be fetching the tag again.
-        let origin = Origin::of(Cause::Eviction);
+        let origin = Origin::of(Cause::Eviction).best_effort();
         let tags = &self.evictor.content.tags;
         Box::pin(tags.remove(self.name, self.tag, Some(self.digest), &origin)).await
     }

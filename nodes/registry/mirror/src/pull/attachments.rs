@@ -5,8 +5,10 @@
 //!
 //! A failure here is no outage of the upstream: some registries fail only these requests.
 
+use futures::FutureExt as _;
 use roadstead_oci::{Descriptor, Digest, Reference, Tag};
 use roadstead_upstream::{PullError, PullIdentity, retry_limited};
+use roadstead_util::run_side_by_side;
 
 use super::answers::{Answer, Question, TAG_ENDINGS};
 use super::{MirroredRepository, WAIT_AT_LIMIT, result};
@@ -92,13 +94,18 @@ impl<'a> AttachmentSearch<'a> {
     pub(super) async fn find(&self, subject: &Digest) -> Result<Vec<Digest>, PullError> {
         let repository = self.repository;
 
+        let mut tags = Vec::new();
+        for ending in TAG_ENDINGS {
+            let tag = format!("{}{ending}", Tag::of_referrers(subject)).parse::<Tag>();
+            tags.extend(tag.map(|tag| (ending, tag)));
+        }
+        let lookups = tags.iter().map(|(_, tag)| self.has_tag(tag, subject));
+        let answers = run_side_by_side(tags.len(), lookups).boxed().await?;
+
         let mut found = Vec::new();
         let mut has_referrers_tag = None;
-        for ending in TAG_ENDINGS {
-            let Ok(tag) = format!("{}{ending}", Tag::of_referrers(subject)).parse::<Tag>() else {
-                continue;
-            };
-            let Some(exists) = self.has_tag(&tag, subject).await? else {
+        for ((ending, tag), answer) in tags.into_iter().zip(answers) {
+            let Some(exists) = answer else {
                 continue;
             };
             if ending.is_empty() {

@@ -1,9 +1,9 @@
 //! Counts the traffic of a mirrored repository.
 
+use roadstead_commands::MirrorTraffic;
 use roadstead_telemetry::metrics::{ProxiedContent, UpstreamResult};
 
 use super::MirroredRepository;
-use crate::traffic::MirrorTraffic;
 
 impl MirroredRepository {
     /// Counts a manifest or a blob that a client pulls.

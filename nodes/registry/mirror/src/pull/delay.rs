@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_commands::ImageName;
 use roadstead_content::{Completeness, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Child, Digest, Manifest, Reference, Tag};
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 
 use super::MirroredRepository;
 use super::manifests::PulledManifest;
-use crate::image_name::ImageName;
 use crate::platform::images_of;
 use crate::waiting::{Sighting, WaitRecord};
 

@@ -4,17 +4,20 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
+use roadstead_commands::WantedPlatform;
 use roadstead_content::{RegistryError, StoredManifest};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 use super::answers::{LastAnswer, Question};
 use super::attachments::AttachmentSearch;
 use super::{BlobSource as _, MirroredRepository};
 use crate::error::{MirrorError, OperatorError};
-use crate::platform::{WantedPlatform, chosen_images, images_of};
+use crate::platform::{chosen_images, images_of};
 use crate::remote_walk::{ImageTooLarge, RemoteWalk, WalkStep};
 
-/// Blobs that are downloaded at a time, as by docker.
+/// Blobs that are downloaded at a time beside a client, as by docker.
 const AT_ONCE: usize = 3;
 
 /// Bounds the requests and the memory that one image can cause.
@@ -131,26 +134,26 @@ impl ImageWalk<'_> {
     pub(crate) async fn store_blobs(
         self,
         blobs: &Blobs,
-        mut stored: impl FnMut(u64) + Send,
+        stored: impl FnMut(u64) + Send,
     ) -> Result<(), OperatorError> {
-        let store = move |(digest, size): (Digest, u64)| {
-            async move { self.store_blob(&digest, size).await.map(|()| size) }.boxed()
-        };
-
-        let mut refusal = None;
-        let ended = |download: Result<u64, OperatorError>| {
-            match download {
-                Ok(size) => stored(size),
+        let stored = &Mutex::new(stored);
+        let downloads = blobs.iter().map(|(digest, size)| async move {
+            match self.store_blob(digest, *size).await {
+                Ok(()) => stored.lock()(*size),
                 // The others would wait for the same timeout.
                 Err(OperatorError::Pull(error)) if !error.is_answer() => return Err(error),
-                Err(error) => refusal = refusal.take().or(Some(error)),
+                Err(refusal) => return Ok(Some(refusal)),
             }
-            Ok(())
-        };
+            Ok(None)
+        });
 
-        let blobs = Vec::from_iter(blobs.clone());
-        self.bounds().blobs(blobs, store, ended).boxed().await?;
-        refusal.map_or(Ok(()), Err)
+        let at_once = if self.is_unasked() {
+            AT_ONCE
+        } else {
+            ITEMS_AT_ONCE
+        };
+        let refusals = run_side_by_side(at_once, downloads).boxed().await?;
+        refusals.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
     fn is_prefetch(self) -> bool {
@@ -176,7 +179,6 @@ impl ImageWalk<'_> {
         RemoteWalk {
             most_manifests,
             most_held: MAX_BLOBS,
-            blobs_at_once: AT_ONCE,
         }
     }
 

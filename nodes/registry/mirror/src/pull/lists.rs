@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_content::{Page, ReferrersQuery};
+use roadstead_content::ReferrersQuery;
+use roadstead_images::Page;
 use roadstead_oci::{Descriptor, Name, Tag};
 use roadstead_upstream::{PullError, retry_limited};
 use roadstead_util::SingleFlight;

@@ -1,7 +1,10 @@
 //! Manifests by digest: from the store, or fetched once and stored.
 
 use bytes::Bytes;
-use roadstead_content::{Cause, Missing, Origin, RegistryError, SMALL, StoredManifest, TagMoves};
+use roadstead_content::{
+    Cause, Immutability, Origin, PushRules, References, RegistryError, StoredManifest, TagMoves,
+};
+use roadstead_images::{Missing, SMALL};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity, retry_limited};
@@ -208,10 +211,10 @@ impl MirroredRepository {
         if !downloads.can_store() || Manifest::parse(bytes, None).is_err() {
             return false;
         }
-        let ((tag, moves), origin) = (tag.unzip(), &Origin::of(Cause::Mirror));
+        let ((tag, moves), origin) = (tag.unzip(), &Origin::of(Cause::Mirror).best_effort());
         let (manifests, image) = (&self.content().manifests, (&self.name, digest, tag));
         let stored = manifests
-            .push_digest(image, bytes.clone(), origin, moves)
+            .push_digest(image, bytes.clone(), origin, FETCHED_MANIFEST, moves)
             .await;
         if let Err(error) = &stored {
             downloads.record_failure(error);
@@ -219,6 +222,17 @@ impl MirroredRepository {
         stored.is_ok()
     }
 }
+
+/// A mirror stores even a blocked manifest, without its layers. All nodes then learn which platforms to block, and the cached tag
+/// stays up to date. Its tags follow the upstream, also immutable ones.
+pub const FETCHED_MANIFEST: PushRules = PushRules {
+    blocklist: false,
+    references: References::Fetched,
+    quotas: false,
+    immutability: Immutability::Ignored,
+    is_judged_by_link: false,
+    proves_writes: true,
+};
 
 impl PulledManifest {
     pub(super) fn cached(stored: &StoredManifest) -> Self {

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
-use roadstead_content::{Missing, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_images::Missing;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::StorePath;
 use roadstead_storage_driver::layout::own::MIRROR_PUBLIC;

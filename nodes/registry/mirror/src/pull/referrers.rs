@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use roadstead_content::{Page, ReferrersQuery};
+use roadstead_content::ReferrersQuery;
+use roadstead_images::Page;
 use roadstead_oci::{Descriptor, Digest, Name};
 use roadstead_upstream::PullError;
 use roadstead_util::SingleFlight;

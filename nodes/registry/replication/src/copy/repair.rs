@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use roadstead_config::{Config, PeerSettings};
-use roadstead_content::{Content, mirror_scope};
+use roadstead_content::Content;
 use roadstead_oci::{Digest, Name};
+use roadstead_repository::mirror_scope;
 use roadstead_verify::Finding;
 
 use super::{Copier, CopyError, ImageWalk, Urgency};

@@ -5,22 +5,25 @@ use std::collections::HashSet;
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{Cause, ContentId, ContentSizes, RegistryError, SpaceReservation};
+use roadstead_content::{Cause, PushRules, RegistryError};
+use roadstead_images::{ContentId, ContentSizes};
 use roadstead_mirror::{ImageTooLarge, RemoteWalk, WalkStep};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
+use roadstead_quotas::SpaceReservation;
 use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_util::run_side_by_side;
 
 use super::{CopiedImage, Copier, CopyError, Urgency, may_be_manifest};
 use crate::peer::PeerRepository;
 
-/// Manifests whose blobs are copied at a time.
+/// Manifests whose blobs are copied at a time, and the blobs of each.
 const MANIFESTS_AT_ONCE: usize = 2;
+const BLOBS_AT_ONCE: usize = 4;
 
 /// An index and the 10,000 manifests below it. A copy holds their bytes.
 const WALK: RemoteWalk = RemoteWalk {
     most_manifests: 10_001,
     most_held: 16 << 20,
-    blobs_at_once: 4,
 };
 
 impl From<ImageTooLarge> for CopyError {
@@ -185,13 +188,9 @@ impl<'a> ImageWalk<'a> {
         children.sort_unstable_by_key(|child| &child.descriptor().digest);
         children.dedup_by(|one, other| one.is_same_as(other));
 
-        let mut downloaded = 0_u64;
-        let store = |child| self.blob(child).boxed();
-        let ended = |copied: Result<u64, CopyError>| {
-            copied.map(|bytes| downloaded = downloaded.saturating_add(bytes))
-        };
-        WALK.blobs(children, store, ended).boxed().await?;
-        Ok(downloaded)
+        let copies = children.into_iter().map(|child| self.blob(child));
+        let downloaded = run_side_by_side(BLOBS_AT_ONCE, copies).boxed().await?;
+        Ok(downloaded.into_iter().fold(0, u64::saturating_add))
     }
 
     /// Stores a reference as a blob. An entry of an index may be one, too, as in the caches of `BuildKit`.
@@ -226,7 +225,9 @@ impl<'a> ImageWalk<'a> {
             let manifests = &self.copier.content.manifests;
             let bytes = image.bytes.clone();
             let untagged = (&self.from.local, &image.digest, None);
-            manifests.push_digest(untagged, bytes, origin, None).await?;
+            manifests
+                .push_digest(untagged, bytes, origin, PushRules::default(), None)
+                .await?;
         }
         Ok(())
     }

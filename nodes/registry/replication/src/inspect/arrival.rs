@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_mirror::ImageName;
+use roadstead_commands::ImageName;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::Driver;
 use roadstead_upstream::PullError;

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::Activity;
-use roadstead_mirror::ImageName;
+use roadstead_commands::{ImageName, Request};
+use roadstead_journal::Activity;
 use roadstead_oci::Reference;
 use roadstead_storage_driver::{Driver, StoreError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Difference, StoredImages, repository};
-use crate::commands::Request;
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
 use crate::record::Key;

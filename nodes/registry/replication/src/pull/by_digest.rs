@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::error::Error;
 use std::time::Duration;
 
-use roadstead_content::{ActivityWatch, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_journal::ActivityWatch;
 use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_storage_driver::StorePath;
 use tokio::time::{Instant, sleep, timeout};

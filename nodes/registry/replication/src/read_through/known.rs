@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use roadstead_content::{Page, RegistryError, StoredManifest};
+use roadstead_content::{RegistryError, StoredManifest};
+use roadstead_images::Page;
 use roadstead_oci::{Name, Reference, Tag};
 use roadstead_upstream::PullError;
 use tokio::sync::Semaphore;

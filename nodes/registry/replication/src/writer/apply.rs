@@ -6,7 +6,7 @@
 //! A link is written only if it has the version that was read. After a crash, an intention tells a copy from a push.
 
 use futures::future::{join_all, try_join_all};
-use roadstead_content::{Cause, RegistryError, TagMoves};
+use roadstead_content::{Cause, Immutability, PushRules, RegistryError, TagMoves};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::FileVersion;
@@ -188,7 +188,7 @@ impl ReplicationWriter {
         // If no tag moves and the manifest was here already, there is no change for a webhook or the audit log.
         let mut origin = origin.quiet_if(tag.is_none() && image.was_here);
         // If this site's image loses its tag in a conflict, the report of that loss has the audit line.
-        origin.has_own_audit = loser.is_some();
+        origin.reporting.has_own_audit = loser.is_some();
         // A listing does not show when an image was pushed.
         origin.pushed = if record.listed.is_some() {
             None
@@ -202,10 +202,11 @@ impl ReplicationWriter {
         } else {
             None
         };
+        let rules = replica_rules(planned.seen_version.exists());
         let manifests = &self.site.content.manifests;
         let bytes = image.bytes.clone();
         manifests
-            .push_digest((name, &image.digest, tag), bytes, &origin, moves)
+            .push_digest((name, &image.digest, tag), bytes, &origin, rules, moves)
             .await
     }
 
@@ -233,6 +234,19 @@ impl ReplicationWriter {
             );
         }
     }
+}
+
+/// Replication has already decided to replace the tag that it read, even an immutable one. It repeats the push only if a client has
+/// moved the tag meanwhile.
+pub(super) fn replica_rules(replaces_tag: bool) -> PushRules {
+    let mut rules = PushRules {
+        is_judged_by_link: true,
+        ..PushRules::default()
+    };
+    if replaces_tag {
+        rules.immutability = Immutability::Ignored;
+    }
+    rules
 }
 
 impl Step<'_> {

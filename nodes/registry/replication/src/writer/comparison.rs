@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryNames};
+use roadstead_content::RegistryError;
+use roadstead_images::RepositoryNames;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
@@ -44,6 +45,9 @@ type ListedLink = (Key, Option<Digest>, Option<SystemTime>);
 impl ReplicationWriter {
     /// A repository that fails does not keep the others from being compared.
     pub(crate) async fn compare(&self) -> Result<(), RegistryError> {
+        // A tag whose deletion was interrupted would count as lost, and return from a peer.
+        Box::pin(self.site.content.interrupted_changes().complete()).await;
+
         let backend = self.backend();
         let mut names = BTreeSet::from_iter(self.site.records.table().names());
         let mut listed = RepositoryNames::new(None, "");

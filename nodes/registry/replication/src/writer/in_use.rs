@@ -4,7 +4,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use roadstead_content::{ActivityWatch, RegistryError, hold_periods};
+use roadstead_content::RegistryError;
+use roadstead_journal::ActivityWatch;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{DatedEvent, ImageNote, ManifestKey, NoteKind, PullTimes};
 use roadstead_tag_rules::subject_of;
@@ -85,7 +86,7 @@ impl ReplicationWriter {
         let is_node = !backend.lease.is_single_registry();
         let may_differ = !Arc::ptr_eq(&own, &last.own)
             || (is_node && self.is_due(&mut watch, ActivityWatch::ROUTINE).await);
-        let in_use = hold_periods(&backend.config).in_use;
+        let in_use = backend.hold_periods().in_use;
         if may_differ && last.pulls.refresh(&*backend.store, in_use).await? {
             last.serial = 0;
         }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_content::{Batch, Journal, PendingAction as Action, RegistryError, changes_in};
+use roadstead_content::RegistryError;
+use roadstead_journal::{Batch, Journal, PendingAction as Action, changes_in};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 

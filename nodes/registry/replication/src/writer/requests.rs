@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError, hold_periods};
+use roadstead_commands::{Request, RequestOutcome};
+use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::{HoldRecords, NoteKind};
 
 use super::ReplicationWriter;
-use crate::commands::{Answer, Request, RequestOutcome};
+use crate::commands::Answer;
 use crate::inbox::Inbox;
 use crate::offer::Offer;
 use crate::record::{ImageKey, Key, Record, now};
@@ -241,7 +242,7 @@ impl ReplicationWriter {
         time: Timestamp,
     ) -> Result<HashMap<Digest, Timestamp>, RegistryError> {
         let backend = self.backend();
-        let periods = hold_periods(&backend.config);
+        let periods = &backend.hold_periods();
         let holds = Box::pin(HoldRecords::without_pulls(&*backend.store, periods)).await?;
         let notes = holds.with_present_ends(backend.journal.notes(name).await?);
 

@@ -4,8 +4,10 @@ mod formats;
 mod races;
 
 use bytes::Bytes;
+use roadstead_commands::Request;
 use roadstead_config::Config;
-use roadstead_content::{Cause, Content, ManifestPush, Origin, PendingChange, TagMoves};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, PushRules, TagMoves};
+use roadstead_journal::PendingChange;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Manifest, Reference};
 use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
@@ -13,8 +15,8 @@ use roadstead_storage_driver::{Driver, MemoryDriver};
 use roadstead_tokens::Logins;
 use roadstead_util::system_clock;
 
+use super::apply::replica_rules;
 use super::*;
-use crate::commands::Request;
 use crate::copy::CopiedImage;
 use crate::feed::{FeedChange, FeedPage};
 use crate::inbox::Stage;
@@ -96,13 +98,17 @@ async fn write(writer: &ReplicationWriter, text: &str, is_client: bool) {
     };
     let manifests = &writer.site.content.manifests;
     if is_client {
-        Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
+        Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), PushRules::default()))
             .await
             .unwrap();
     } else {
-        Box::pin(manifests.push_from(push, &Origin::of(Cause::Replica), Some(TagMoves::default())))
-            .await
-            .unwrap();
+        Box::pin(manifests.push_from(
+            push,
+            &writer.site.copier.origin(Cause::Replica, "peer"),
+            replica_rules(true),
+        ))
+        .await
+        .unwrap();
     }
 }
 
@@ -152,16 +158,12 @@ async fn a_replicated_write_keeps_a_tag_that_moved_after_it_was_read() {
     let (name, key) = latest();
     let (seen, _) = writer.read_versions(&[&latest()]).await.unwrap().remove(0);
     write(&writer, "client", true).await;
-    let push = ManifestPush {
-        name: &name,
-        reference: &key.reference(),
-        tags: Vec::new(),
-        content_type: None,
-        bytes: image("peer").bytes,
-    };
-    Box::pin(writer.site.content.manifests.push_from(
-        push,
-        &Origin::of(Cause::Replica),
+    let copied = image("peer");
+    Box::pin(writer.site.content.manifests.push_digest(
+        (&name, &copied.digest, key.tag()),
+        copied.bytes,
+        &writer.site.copier.origin(Cause::Replica, "peer"),
+        replica_rules(seen.exists()),
         Some(TagMoves::from_version(seen)),
     ))
     .await
@@ -262,7 +264,7 @@ async fn offer_deletion(writer: &ReplicationWriter, tag: &str) {
         bytes: image(tag).bytes,
     };
     let manifests = &writer.site.content.manifests;
-    Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
+    Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), PushRules::default()))
         .await
         .unwrap();
     Box::pin(writer.record_pending()).await.unwrap();

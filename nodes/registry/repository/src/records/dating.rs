@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 
 use super::{HoldRecords, JournalFacts, RecordedEvent};
 use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
@@ -46,6 +46,7 @@ impl HoldRecords {
             name,
             links: links.collect(),
             last_pushes: last_pushes(&facts.events, &notes),
+            former_tags: former_tags(&facts.events),
             ended: HashMap::new(),
             roots: &mut view.roots,
             digests,
@@ -70,7 +71,8 @@ impl HoldRecords {
         dating.drop_doubtful_changes(&facts.events, &notes);
 
         let pulls = &mut view.roots.untagged_pulls;
-        pulls.add_history(&facts.tagged, &notes, self.clock_ahead, digests);
+        let entries_ahead = self.clock_ahead.saturating_sub(facts.own_clock_ahead);
+        pulls.add_history(&facts.tagged, &notes, entries_ahead, digests);
     }
 }
 
@@ -89,12 +91,25 @@ fn last_pushes<'a>(
     pushes.into_iter().collect()
 }
 
+fn former_tags(events: &[RecordedEvent]) -> HashMap<&Digest, Vec<&Tag>> {
+    let mut tags = HashMap::<_, Vec<_>>::new();
+    for recorded in events {
+        if recorded.event == ImageEvent::LostTag {
+            tags.entry(&recorded.digest)
+                .or_default()
+                .extend(&recorded.tag);
+        }
+    }
+    tags
+}
+
 struct Dating<'a> {
     records: &'a HoldRecords,
     name: &'a Name,
     /// The manifests of the repository, with the times of their links.
     links: HashMap<Digest, Option<Timestamp>>,
     last_pushes: HashMap<&'a Digest, Timestamp>,
+    former_tags: HashMap<&'a Digest, Vec<&'a Tag>>,
     /// The manifests that were forgotten or collected, and have not returned since.
     ended: HashMap<&'a Digest, &'a ImageNote>,
     roots: &'a mut Roots,
@@ -330,6 +345,10 @@ impl<'a> Dating<'a> {
         let mut used = HashMap::new();
         let mut pulls = Vec::new();
         for digest in self.links.keys() {
+            if self.former_tags.contains_key(digest) {
+                self.roots.formerly_tagged.insert(self.digests.id(digest));
+            }
+
             for KeptUntil { until, reason } in self.uses_of(digest) {
                 let manifest = self.digests.id(digest);
                 let is_pull = reason.event == ImageEvent::Pulled;
@@ -413,6 +432,16 @@ impl<'a> Dating<'a> {
 
         let mut dates: Vec<_> = used.dates(pulls.period(), self.records.now).collect();
         dates.retain(|date| !is_void(date));
+
+        // A mark is an operator's word about this very image, so no rule shortens it.
+        let former_tags = self.former_tags.get(digest).map_or(&[][..], Vec::as_slice);
+        let mut pulls = dates.iter_mut();
+        if let Some(pull) = pulls.find(|date| date.reason.event == ImageEvent::Pulled)
+            && let Some(period) = self.records.in_use_rules.period(self.name, former_tags)
+        {
+            pull.until = pull.until.min(pull.reason.at.plus(period));
+        }
+
         dates.sort_unstable();
         dates
     }

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use roadstead_admin::{ForgottenImage, RetentionReply};
-use roadstead_content::{ImageReader, RegistryError, UsageCounter, journal_time};
+use roadstead_content::RegistryError;
+use roadstead_images::ImageReader;
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
+use roadstead_quotas::UsageCounter;
 use roadstead_replication::PeerCopies;
 use roadstead_repository::{Hold, ImageNote, NoteKind, RecordedTag, store_time};
 use roadstead_storage_driver::Optional as _;
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, run_side_by_side};
 
 use super::undo::NO_MATCH;
 use crate::run::RetentionOutput;
@@ -21,6 +25,14 @@ const NEEDS_SERVER: RegistryError = RegistryError::Unsupported(
     "the storage is full or refuses writes, and no registry is running that could remember the forgotten images: \
      start the registry, run this command again, and then `roadstead garbage-collect --now`",
 );
+
+/// The images of one repository that are left to the next collection.
+#[derive(Default)]
+struct GivenUpImages {
+    images: Vec<Digest>,
+    /// Only a dry run counts them.
+    bytes: u64,
+}
 
 /// Any other hold does not end with time: a tag leads to the manifest, or damaged content may.
 fn can_be_given_up(hold: Hold) -> bool {
@@ -95,7 +107,7 @@ impl Retention {
             print(RetentionReply::Warning(text.to_owned()));
         }
 
-        let mut peers = PeerCopies::new(self.config());
+        let mut peers = PeerCopies::new(&self.content.backend.config);
         for warning in Box::pin(peers.warnings(name, &parts)).await {
             print(RetentionReply::Warning(warning));
         }
@@ -132,74 +144,96 @@ impl Retention {
                 Some(UsageCounter::of_one_listing(Arc::clone(&self.content.backend.store)).await?);
         }
 
-        let mut peers = PeerCopies::new(self.config());
-        let mut count = 0;
-        let mut bytes = counter.as_ref().map(|_| 0);
-        for name in &names {
-            // An image that is pushed or pulled from here on stays.
-            let now = store_time(self.store()).await?.into();
-            let noted = journal_time();
-
-            let missing =
-                Box::pin(reader.journals().await?.missing_tags(self.store(), name)).await?;
-            let images = self
-                .unless_interrupted(reader.report_with_deleted(name))
-                .await??;
-            if images.view.has_unreadable() {
-                print(RetentionReply::Warning(format!(
-                    "{name} skipped: it has damaged content, which `roadstead verify` names"
-                )));
-                continue;
+        let output = OrderedOutput::new(print);
+        let reader = &reader;
+        let counter = counter.as_ref();
+        let works = names.iter().map(|name| {
+            let section = output.section();
+            async move {
+                let print = &|reply| section.print(reply);
+                self.forget_repository(reader, name, counter, print).await
             }
+        });
+        let given_up = run_side_by_side(ITEMS_AT_ONCE, works).boxed().await?;
 
-            for RecordedTag { tag, digest, .. } in &missing {
-                print(RetentionReply::Warning(format!(
-                    "{name}:{tag} is missing from the storage, although it was never deleted; this command gives up its image {digest}, too"
-                )));
-            }
-
-            if let Some((counter, bytes)) = counter.as_ref().zip(bytes.as_mut()) {
-                let held = counter.held_in(&images).await?;
-                *bytes += held.sum() - held.tagged;
-            } else {
-                let manifests = images
-                    .states()
-                    .into_iter()
-                    .filter(|(_, state)| can_be_given_up(state.hold));
-                let notes: Vec<_> = manifests
-                    .map(|(id, _)| ImageNote {
-                        noted,
-                        ..ImageNote::new(NoteKind::GivenUp, name, &images.inventory.digest(id), now)
-                    })
-                    .collect();
-                let manifests = notes.len();
-                self.save_ends(name, notes, &missing, print).await?;
-
-                if manifests > 0 {
-                    self.content.quotas.images_released(name).await;
-                    tracing::info!(audit = "forget", repository = %name, manifests, "history: left the images without a tag to the next garbage collection");
-                }
-            }
-
-            let mut given_up = Vec::new();
-            for image in images.untagged().into_iter().chain(images.deleted()) {
-                if can_be_given_up(image.state.hold) {
-                    count += 1;
-                    given_up.push(image.digest.clone());
-                    print(RetentionReply::GivenUp(ForgottenImage {
-                        repository: name.clone(),
-                        digest: image.digest,
-                        state: image.state.to_string(),
-                    }));
-                }
-            }
-
-            for warning in Box::pin(peers.warnings(name, &given_up)).await {
+        let mut peers = PeerCopies::new(&self.content.backend.config);
+        for (name, given_up) in names.iter().zip(&given_up) {
+            for warning in Box::pin(peers.warnings(name, &given_up.images)).await {
                 print(RetentionReply::Warning(warning));
             }
         }
+
+        let count = given_up.iter().map(|it| it.images.len()).sum();
+        let bytes = dry_run.then(|| given_up.iter().map(|it| it.bytes).sum());
         print(RetentionReply::ForgetEnded(count, bytes));
         Ok(())
+    }
+
+    /// With a `counter`, it is a dry run.
+    async fn forget_repository(
+        &self,
+        reader: &ImageReader,
+        name: &Name,
+        counter: Option<&UsageCounter>,
+        print: RetentionOutput<'_>,
+    ) -> Result<GivenUpImages, RegistryError> {
+        // An image that is pushed or pulled from here on stays.
+        let now = store_time(self.store()).await?.into();
+        let noted = self.content.backend.journal.now();
+
+        let missing = Box::pin(reader.journals().await?.missing_tags(self.store(), name)).await?;
+        let images = self
+            .unless_interrupted(reader.report_with_deleted(name))
+            .await??;
+
+        let mut given_up = GivenUpImages::default();
+        if images.view.has_unreadable() {
+            print(RetentionReply::Warning(format!(
+                "{name} skipped: it has damaged content, which `roadstead verify` names"
+            )));
+            return Ok(given_up);
+        }
+
+        for RecordedTag { tag, digest, .. } in &missing {
+            print(RetentionReply::Warning(format!(
+                "{name}:{tag} is missing from the storage, although it was never deleted; this command gives up its image {digest}, too"
+            )));
+        }
+
+        if let Some(counter) = counter {
+            let held = counter.held_in(&images).await?;
+            given_up.bytes = held.sum() - held.tagged;
+        } else {
+            let manifests = images
+                .states()
+                .into_iter()
+                .filter(|(_, state)| can_be_given_up(state.hold));
+            let notes: Vec<_> = manifests
+                .map(|(id, _)| ImageNote {
+                    noted,
+                    ..ImageNote::new(NoteKind::GivenUp, name, &images.inventory.digest(id), now)
+                })
+                .collect();
+            let manifests = notes.len();
+            self.save_ends(name, notes, &missing, print).await?;
+
+            if manifests > 0 {
+                self.content.quotas.images_released(name).await;
+                tracing::info!(audit = "forget", repository = %name, manifests, "history: left the images without a tag to the next garbage collection");
+            }
+        }
+
+        for image in images.untagged().into_iter().chain(images.deleted()) {
+            if can_be_given_up(image.state.hold) {
+                given_up.images.push(image.digest.clone());
+                print(RetentionReply::GivenUp(ForgottenImage {
+                    repository: name.clone(),
+                    digest: image.digest,
+                    state: image.state.to_string(),
+                }));
+            }
+        }
+        Ok(given_up)
     }
 
     /// Also emptied and vanished repositories, but no mirrors. Fails if there is none.

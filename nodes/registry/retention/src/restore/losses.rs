@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use roadstead_content::{Cause, FormerManifests, JournalEntry};
+use roadstead_content::{Cause, FormerManifests};
+use roadstead_journal::JournalEntry;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Tag};
 use roadstead_repository::{ImageNote, NoteKind};

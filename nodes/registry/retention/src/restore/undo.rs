@@ -6,17 +6,18 @@ mod previous;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use roadstead_admin::{RestoreSelection as Selection, RetentionReply};
-use roadstead_content::{
-    Cause, FormerManifests, History, ImageRestorer, Origin, RegistryError, journal_time,
-    short_digest,
-};
+use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
+use roadstead_images::short_digest;
+use roadstead_journal::History;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::HoldRecords;
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, REQUESTS_AT_ONCE, run_side_by_side};
 use tokio::time::Instant;
 
 use super::losses::{self, Loss, first_of_each, tags_of, with_or_after};
@@ -91,22 +92,33 @@ impl Retention {
             .unless_interrupted(self.matching_repositories(&reader, patterns))
             .await??;
 
-        let mut total = Outcome::default();
-        for name in names {
-            if !dry_run {
-                Box::pin(self.stop_deletions(&name, selection)).await?;
+        let output = OrderedOutput::new(print);
+        let records = &records;
+        let restorations = names.into_iter().map(|name| {
+            let section = output.section();
+            async move {
+                if !dry_run {
+                    Box::pin(self.stop_deletions(&name, selection)).await?;
+                }
+
+                let recorded = self.read_losses(&name, records).await?;
+                let origin = Origin::of(Cause::Restore);
+
+                // The start of the period must not move on while the first repositories are restored.
+                let selection = match selection {
+                    Selection::Since(age) => &Selection::Since(age.saturating_add(began.elapsed())),
+                    other => other,
+                };
+                let print = &|reply| section.print(reply);
+                Box::pin(self.undo_losses(&recorded, selection, origin, dry_run, print)).await
             }
+        });
 
-            let recorded = self.read_losses(&name, &records).await?;
-            let origin = Origin::of(Cause::Restore);
-
-            // The start of the period must not move on while the first repositories are restored.
-            let selection = match selection {
-                Selection::Since(age) => &Selection::Since(age.saturating_add(began.elapsed())),
-                other => other,
-            };
-            let outcome =
-                Box::pin(self.undo_losses(&recorded, selection, origin, dry_run, print)).await?;
+        let mut total = Outcome::default();
+        for outcome in run_side_by_side(ITEMS_AT_ONCE, restorations)
+            .boxed()
+            .await?
+        {
             total.selected += outcome.selected;
             total.restored += outcome.restored;
         }
@@ -195,7 +207,7 @@ impl Retention {
 
         if restored > 0 && matches!(selection, Selection::Tag(..) | Selection::Digest(_)) {
             restorer.overwrites = false;
-            let attached = self.attachments(&first, losses).await?;
+            let attached = self.attachments(&history.name, &first, losses).await?;
             let mut attached = self.still_lost(&restorer, attached).await?;
             self.fill_push_times(history, &mut attached).await?;
 
@@ -231,7 +243,7 @@ impl Retention {
         }
 
         let name = restorer.name;
-        for attachment in self.attachments(image, &recorded.losses).await? {
+        for attachment in self.attachments(name, image, &recorded.losses).await? {
             let link = match &attachment.tag {
                 Some(tag) => layout::tag_current(name, tag),
                 None => layout::revision_link(name, &attachment.digest),
@@ -276,7 +288,7 @@ impl Retention {
             .find(|loss| loss.tag.is_none() && parts.contains(&loss.digest));
         let loss = first
             .cloned()
-            .unwrap_or_else(|| Loss::new(None, &present, journal_time()));
+            .unwrap_or_else(|| Loss::new(None, &present, self.content.backend.journal.now()));
         Ok(Some(Loss {
             digest: present,
             ..loss
@@ -289,8 +301,15 @@ impl Retention {
         records: &HoldRecords,
     ) -> Result<RecordedLosses, RegistryError> {
         let journal = &self.content.backend.journal;
+
+        // A stopped registry completes no interrupted change.
+        let mut notes = Vec::new();
+        if self.is_offline {
+            notes = journal.coming_losses(name).await?;
+        }
         let history = journal.read(name, None).await?;
-        let notes = records.with_present_ends(journal.notes(name).await?);
+        notes.extend(journal.notes(name).await?);
+        let notes = records.with_present_ends(notes);
 
         let (losses, former) = losses::find(&history.entries, &notes);
         Ok(RecordedLosses {
@@ -311,7 +330,7 @@ impl Retention {
         let RecordedLosses {
             history, losses, ..
         } = recorded;
-        let now = journal_time();
+        let now = self.content.backend.journal.now();
         let last_loss_of = |digest: &Digest| {
             let of_digest = losses.iter().filter(|loss| loss.digest == *digest);
             // If a manifest and its tags were lost at the same time, the manifest's loss counts as the last.
@@ -376,7 +395,8 @@ impl Retention {
         let missing = journals.missing_tags(self.store(), name).await?;
 
         let of_image = missing.into_iter().filter(|lost| lost.digest == *image);
-        let losses = of_image.map(|lost| Loss::new(Some(lost.tag), image, journal_time()));
+        let losses = of_image
+            .map(|lost| Loss::new(Some(lost.tag), image, self.content.backend.journal.now()));
         Ok(losses.collect())
     }
 
@@ -419,7 +439,12 @@ impl Retention {
     }
 
     /// The lost referrers and cosign tags that are attached to an image, to its platforms, or to another such attachment.
-    async fn attachments(&self, image: &Loss, losses: &[Loss]) -> Result<Vec<Loss>, RegistryError> {
+    async fn attachments(
+        &self,
+        name: &Name,
+        image: &Loss,
+        losses: &[Loss],
+    ) -> Result<Vec<Loss>, RegistryError> {
         struct Candidate {
             loss: Loss,
             /// The manifests that it is attached to, by the name of its tag or by its `subject`.
@@ -427,13 +452,25 @@ impl Retention {
         }
 
         let reader = &self.content.manifests.reader;
-        let mut candidates = Vec::new();
-        for loss in with_or_after(losses, image) {
-            let references = reader.references(&loss.digest).await?.unwrap_or_default();
+        let later = Vec::from_iter(with_or_after(losses, image));
+
+        // After a large clean-up, the index of referrers saves reading each manifest. For a few, its search would cost more.
+        let mut index = None;
+        if later.len() > REQUESTS_AT_ONCE {
+            index = self.content.referrers.index_of(name).await?;
+        }
+
+        let index = index.as_deref();
+        let reads = later.into_iter().map(|loss| async move {
+            let references = match index.and_then(|index| index.references(&loss.digest)) {
+                Some(known) => known,
+                None => reader.references(&loss.digest).await?.unwrap_or_default(),
+            };
             let mut subjects = Vec::from_iter(loss.tag.as_ref().and_then(subject_of));
             subjects.extend(references.subjects);
-            candidates.push(Candidate { loss, subjects });
-        }
+            Ok::<_, RegistryError>(Candidate { loss, subjects })
+        });
+        let mut candidates = run_side_by_side(REQUESTS_AT_ONCE, reads).boxed().await?;
 
         let mut pending = vec![image.digest.clone()];
         let mut found = Vec::new();

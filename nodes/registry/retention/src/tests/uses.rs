@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 use roadstead_config::Config;
-use roadstead_content::{Cause, Content, ManifestPush, Origin};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, PushRules};
 use roadstead_gc::collect;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -53,7 +53,7 @@ async fn push_manifest(
     };
     registry
         .manifests
-        .push_from(push, &Origin::of(Cause::Push), None)
+        .push_from(push, &Origin::of(Cause::Push), PushRules::default())
         .await
         .unwrap();
     described

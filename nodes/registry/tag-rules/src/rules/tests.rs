@@ -33,7 +33,7 @@ fn rule(tags: &[&str], keep: KeepSettings) -> RetentionRule {
         repositories: vec!["team/**".to_owned()],
         tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
         keep,
-        remove_untagged: false,
+        ..RetentionRule::default()
     }
 }
 

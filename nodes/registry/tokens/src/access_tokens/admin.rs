@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use roadstead_auth::{AccessTokenSecret, access_token_id};
-use roadstead_config::AccessAction;
+use roadstead_config::{AccessAction, is_token_name};
 use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokens, Command, Metadata,
     Outcome, Revocation, StoredAccessToken, Unavailable,
@@ -16,11 +16,8 @@ use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use super::files::TokenFiles;
-use super::list::{TokenList, TokenOwner};
+use super::list::{TokenList, TokenOwner, is_named};
 use super::receipt;
-use super::renewal::first_name;
-
-const LONGEST_NAME: usize = 64;
 
 /// A list waits this long for the storage. A command reads ten thousand tokens from a distant bucket in less.
 const LIST_WITHIN: Duration = Duration::from_secs(20);
@@ -64,6 +61,8 @@ pub struct NewAccessToken {
     pub repositories: Vec<String>,
     /// Actions, as in access rules. None means all actions of the owner.
     pub actions: Vec<String>,
+    /// Access rules name this robot, so it needs no repositories and actions of its own.
+    pub is_named_by_rules: bool,
     pub expires: Option<SystemTime>,
     /// The creator, for the audit log.
     pub creator: String,
@@ -101,21 +100,19 @@ pub struct RevokedAccessToken {
 #[derive(Debug, thiserror::Error)]
 pub enum AccessTokenError {
     #[error(
-        "the name {0:?} is invalid: write 1 to 64 letters, digits, dots, dashes and underscores"
+        "the name {0:?} is invalid: write 1 to 64 letters, digits, dots, dashes and underscores; that of a robot may begin with a namespace and a slash"
     )]
     Name(String),
-    #[error("a token without an owner needs repositories and actions: nothing else limits it")]
-    NoScope,
+    #[error(
+        "a token without an owner needs repositories and actions, or an access rule that names robot:{0}"
+    )]
+    NoScope(String),
     #[error(
         "no repository name matches {0:?}: names have lower-case letters, digits and . _ - /, with * and ** for any"
     )]
     Repositories(String),
-    #[error("the action {0:?} is unknown: write pull, push, delete, catalog, * or admin")]
+    #[error("the action {0:?} is unknown: write pull, push, delete, catalog, *, audit or admin")]
     Action(String),
-    #[error(
-        "the action admin applies to the whole registry: name no repositories, or choose other actions"
-    )]
-    PartialAdmin,
     #[error(
         "there is a valid token with this name: renew it, revoke it first, or choose another name"
     )]
@@ -333,7 +330,7 @@ impl AccessTokenAdmin {
         if let Some(&with_id) = named.iter().find(|(id, _)| id.to_string() == token) {
             named = vec![with_id];
         } else {
-            named.retain(|(_, it)| it.token.name == token || first_name(&it.token.name) == token);
+            named.retain(|(_, record)| is_named(record, token, owner));
         }
         let (id, name) = match named[..] {
             [] => return Err(AccessTokenError::Unknown(token.to_owned())),
@@ -381,17 +378,19 @@ fn unexpected(outcome: AccessTokenOutcome) -> AccessTokenError {
 
 /// Checks the properties, and sets the defaults.
 fn complete(mut new: NewAccessToken) -> Result<NewAccessToken, AccessTokenError> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if !(1..=LONGEST_NAME).contains(&new.name.len()) || !new.name.chars().all(is_plain) {
+    let is_robot = new.owner.is_none();
+    if !is_token_name(&new.name) || (!is_robot && new.name.contains('/')) {
         return Err(AccessTokenError::Name(new.name));
     }
-    if new.administers() {
-        if new.repositories.iter().any(|pattern| pattern != "**") {
-            return Err(AccessTokenError::PartialAdmin);
-        }
-    } else if new.owner.is_none() && (new.repositories.is_empty() || new.actions.is_empty()) {
-        return Err(AccessTokenError::NoScope);
+
+    // The empty scope allows nothing, also in a release that gives robots no rights by rules.
+    if is_robot && new.is_named_by_rules && new.repositories.is_empty() && new.actions.is_empty() {
+        return Ok(new);
     }
+    if is_robot && !new.administers() && (new.repositories.is_empty() || new.actions.is_empty()) {
+        return Err(AccessTokenError::NoScope(new.name));
+    }
+
     if new.repositories.is_empty() {
         new.repositories.push("**".to_owned());
     }

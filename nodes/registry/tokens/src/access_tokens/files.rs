@@ -125,7 +125,7 @@ impl TokenFiles {
     }
 
     pub(super) fn is_in_bucket(&self) -> bool {
-        self.0.store.health().has_breaker()
+        self.0.store.kind().is_bucket()
     }
 
     /// Lets an idle server list the files: it may run without the log of this process.

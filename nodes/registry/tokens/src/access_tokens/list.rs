@@ -9,8 +9,11 @@ use roadstead_config::OidcSettings;
 use roadstead_metadata_client::{
     AccessTokenId, AccessTokenRecord, AccessTokens, Revocation, Timestamp,
 };
+use roadstead_oci::NamePatterns;
 
 use super::files::{StoredTokens, TokenEntry};
+use super::renewal::first_name;
+use super::robots::is_robot_within;
 use super::{owners, receipt};
 
 /// The user whose tokens a command selects.
@@ -18,13 +21,31 @@ use super::{owners, receipt};
 pub struct TokenOwner<'a> {
     pub name: &'a str,
     pub oidc: Option<&'a OidcSettings>,
+    /// The repositories that the user administers. Their robots count as the user's tokens.
+    pub administered: Option<&'a NamePatterns>,
 }
 
 impl TokenOwner<'_> {
     pub fn owns(self, record: &AccessTokenRecord) -> bool {
         let owner = record.token.owner.as_deref();
+        let mut administered = self.administered.iter();
         owner.is_some_and(|owner| is_same_user(self.oidc, owner, self.name))
+            || administered.any(|patterns| is_robot_within(&record.token, patterns))
     }
+}
+
+/// Whether a command means this token by the name: with or without the number of its renewal. The administrator of a
+/// namespace may leave that out, as at the robot's creation.
+pub(super) fn is_named(
+    record: &AccessTokenRecord,
+    name: &str,
+    owner: Option<TokenOwner<'_>>,
+) -> bool {
+    let mut stored = record.token.name.as_str();
+    if !name.contains('/') && owner.is_some_and(|owner| owner.administered.is_some()) {
+        stored = stored.rsplit('/').next().unwrap_or(stored);
+    }
+    stored == name || first_name(stored) == name
 }
 
 /// All access tokens, also those that ended within the last 30 days.

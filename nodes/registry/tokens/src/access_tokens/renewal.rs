@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, StoredAccessToken, Timestamp};
 
 use super::admin::NewAccessToken;
-use super::list::{TokenList, TokenOwner};
+use super::list::{TokenList, TokenOwner, is_named};
 
 /// No user can type it in the name of a token.
 const SEPARATOR: char = '~';
@@ -37,6 +37,7 @@ impl NewAccessToken {
             groups: Vec::new(),
             repositories: old.repositories.clone(),
             actions: old.actions.clone(),
+            is_named_by_rules: old.actions.is_empty(),
             expires,
             creator,
         }
@@ -75,15 +76,14 @@ impl TokenList {
     /// The newest token with this name or id that was not revoked, for each owner.
     pub fn renewable(&self, token: &str, owner: Option<TokenOwner<'_>>) -> Vec<&AccessTokenRecord> {
         let named = self.iter().filter(|(id, record)| {
-            let stored = &record.token;
-            (stored.name == token || first_name(&stored.name) == token || id.to_string() == token)
+            (is_named(record, token, owner) || id.to_string() == token)
                 && owner.is_none_or(|owner| owner.owns(record))
                 && record.revoked.is_none()
                 && !self.is_orphaned(*id)
         });
         let mut named: Vec<_> = named.map(|(_, record)| record).collect();
-        named.sort_by(|a, b| (&b.token.owner, b.created).cmp(&(&a.token.owner, a.created)));
-        named.dedup_by(|a, b| a.token.owner == b.token.owner);
+        named.sort_by(|a, b| (family(&b.token), b.created).cmp(&(family(&a.token), a.created)));
+        named.dedup_by(|a, b| family(&a.token) == family(&b.token));
         named
     }
 }

@@ -204,7 +204,8 @@ async fn a_name_that_several_owners_use_needs_an_owner_or_an_id() {
                 "laptop",
                 Some(TokenOwner {
                     name: "ann",
-                    oidc: None
+                    oidc: None,
+                    administered: None,
                 }),
                 "x",
                 now

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::Digest;
+use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{BlobDirectory, store_time};
-use roadstead_storage_driver::{JsonRecord, StoreError};
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use tokio::time::Instant;
 
 use super::{ContentCheck, MASS_DAMAGE, StoreVerifier, VerifyError};
@@ -13,8 +14,10 @@ use crate::files::{self, HashProgress};
 use crate::records::ContentState;
 
 /// Blobs read at a time, of as many that are prepared together.
-const CONCURRENT_READS: usize = 8;
+const CONCURRENT_READS: usize = 16;
 const CHUNK: usize = 256;
+/// Directories whose blobs are read together: in a small storage, each has only one or two.
+const LISTED_TOGETHER: usize = 32;
 /// The position is saved after a twentieth of the time so far, within these bounds: buckets may keep each version.
 const SAVED_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_hours(1));
 /// An older position is not continued: it says too little about the blobs before it.
@@ -94,14 +97,16 @@ impl<'a> HashPass<'a> {
         report: &(dyn Fn(&HashProgress) + Sync),
     ) -> Result<(), VerifyError> {
         let (verifier, after) = (self.verifier, self.progress.after.clone());
-        for directory in BlobDirectory::all(&*verifier.store).await? {
-            if after
-                .as_ref()
-                .is_some_and(|after| directory.precedes(after))
-            {
-                continue;
-            }
-            let mut blobs = directory.blobs(&*verifier.store).await?;
+        let listed: &dyn Driver = &BlobDirectory::listed_together(&*verifier.store).await?;
+
+        let mut directories = BlobDirectory::all(listed).await?;
+        if let Some(after) = &after {
+            directories.retain(|directory| !directory.precedes(after));
+        }
+
+        for together in directories.chunks(LISTED_TOGETHER) {
+            let listings = together.iter().map(|directory| directory.blobs(listed));
+            let mut blobs = side_by_side(listings).try_concat().await?;
             blobs.retain(|(digest, _)| Some(digest) > after.as_ref());
             for blobs in blobs.chunks(CHUNK) {
                 let reads: Vec<_> = blobs

@@ -144,7 +144,7 @@ impl<'a> RepositoryCheck<'a> {
             let mut repair = None;
             if let (Some(repository), Ok(tag)) = (self.name.clone(), tag.parse::<Tag>())
                 && let Some(intended) =
-                    intended_target(&*self.verifier.store, (&repository, &tag), current, None)
+                    intended_target(&*self.verifier.links, (&repository, &tag), current, None)
                         .await?
             {
                 target = Some(intended);

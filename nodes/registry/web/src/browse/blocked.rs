@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use roadstead_content::{BlockedContent, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_images::BlockedContent;
 use roadstead_oci::{Digest, References};
 
 use super::{RepositoryReader, read_all};

@@ -1,7 +1,8 @@
 //! The data of an image's view.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{Missing, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_images::Missing;
 use roadstead_oci::{Digest, Manifest, Reference};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_content::{ManifestContent, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_images::ManifestContent;
 use roadstead_oci::{Digest, Manifest};
 use roadstead_repository::ManifestKey;
 use roadstead_storage_driver::layout;

@@ -13,8 +13,8 @@ use crate::views::Count;
 /// A directory delivers so many tags or manifests in some ten milliseconds.
 const FEW: usize = 1000;
 
-/// Results that are kept: a registry has few administrators.
-const AUDIENCES: usize = 16;
+/// Results that are kept: one for each team, of a page's size each.
+const AUDIENCES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct LatestCount<T>(Refreshed<Option<String>, Count<T>>);

@@ -1,6 +1,7 @@
 //! Repositories as a tree: the names directly below a namespace, a page at a time.
 
-use roadstead_content::{RegistryError, RepositoryFilter};
+use roadstead_content::RegistryError;
+use roadstead_images::RepositoryFilter;
 use roadstead_oci::Name;
 
 use super::{Browser, ROWS};

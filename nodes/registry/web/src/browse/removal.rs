@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use roadstead_content::{RegistryError, RepositoryImages};
+use roadstead_content::RegistryError;
+use roadstead_images::RepositoryImages;
 use roadstead_oci::{Algorithm, Digest, Tag};
 use roadstead_repository::{DigestId, Hold, manifests_to_delete, tag_names};
 use roadstead_tag_rules::subject_of;

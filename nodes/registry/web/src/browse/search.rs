@@ -1,10 +1,12 @@
-//! Searching repositories by a part of their names, and images by a tag or a digest.
+//! Searching repositories by a part of their names, and images by a tag or by any digest in them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use roadstead_content::{RegistryError, RepositoryFilter};
+use roadstead_content::RegistryError;
+use roadstead_images::{ImageFinder, RepositoryFilter, SoughtDigest};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::revisions_like;
 use roadstead_storage_driver::{StorePath, layout};
@@ -60,6 +62,8 @@ impl RepositoryFilter for SearchFilter<'_> {
     }
 }
 
+const SHOWN_DIGITS: usize = 12;
+
 impl Browser {
     /// The results after `after`. Images are found only in repositories that pass `may_pull`, too.
     pub(crate) async fn search(
@@ -73,14 +77,17 @@ impl Browser {
         // A host without a dot or a port looks like a namespace, so the first attempt took it for one.
         if after.is_empty()
             && found.repositories.is_empty()
-            && found.images.is_empty()
+            && !found.has_images()
             && let Some(name) = query.after_short_host()
             && shown.has(&name)
             && may_pull(&name)
             && self.is_repository(&name).await?
         {
-            found.images = self.images_in(std::slice::from_ref(&name), query).await?;
-            if found.images.is_empty() {
+            let finder = self.finder(query, &mut found).await;
+            let named = std::slice::from_ref(&name);
+            self.add_images(named, query, finder.as_ref(), &mut found)
+                .await?;
+            if !found.has_images() {
                 found.repositories.push(name);
             }
         }
@@ -105,17 +112,24 @@ impl Browser {
             // A whole reference needs no walk through the registry.
             let mut named = query.exact_names();
             named.retain(|name| shown.has(name) && may_pull(name));
-            let images = self.images_in(&named, query).await?;
-            if !images.is_empty() {
-                return Ok(Listing {
-                    images,
-                    ..Listing::default()
-                });
+            if !named.is_empty() {
+                let mut found = Listing::default();
+                let finder = self.finder(query, &mut found).await;
+                self.add_images(&named, query, finder.as_ref(), &mut found)
+                    .await?;
+                if found.has_images() {
+                    return Ok(found);
+                }
             }
+
             let found = self
                 .search_images(query, "", shown, &readable, WITHIN)
                 .await?;
-            if !found.images.is_empty() || found.next.is_some() || query.name.is_empty() {
+            if found.has_images()
+                || !found.gaps.is_empty()
+                || found.next.is_some()
+                || query.name.is_empty()
+            {
                 return Ok(found);
             }
         }
@@ -178,23 +192,71 @@ impl Browser {
         matches: NameTest<'_>,
         within: Duration,
     ) -> Result<Listing, RegistryError> {
-        let (began, mut result) = (Instant::now(), Listing::default());
+        let began = Instant::now();
+        let mut result = Listing::default();
+        let finder = self.finder(query, &mut result).await;
+
+        // The search for a layer reads every manifest, so it looks at the time more often.
+        let step = if finder.is_some() { AT_ONCE } else { ROWS };
         let mut last = after.to_owned();
         loop {
             let names = self.search_names(&last, shown, matches).await?;
-            result
-                .images
-                .extend(self.images_in(&names.repositories, query).await?);
-            let Some(next) = names.next else {
+            let mut steps = names.repositories.chunks(step);
+            let mut next = names.next.clone();
+            while let Some(some) = steps.next() {
+                self.add_images(some, query, finder.as_ref(), &mut result)
+                    .await?;
+                if steps.len() > 0 && (is_full(&result) || began.elapsed() >= within) {
+                    next = some.last().map(ToString::to_string);
+                    break;
+                }
+            }
+
+            let Some(next) = next else {
                 return Ok(result);
             };
             last = next;
-            if result.images.len() >= ROWS || began.elapsed() >= within {
-                result.is_partial = result.images.len() < ROWS;
+            if is_full(&result) || began.elapsed() >= within {
+                result.is_partial = !is_full(&result);
                 result.next = Some(format!("{IN_IMAGES}{last}"));
                 return Ok(result);
             }
         }
+    }
+
+    /// `None` unless the query has a digest: a whole one, or the digits that pages show.
+    async fn finder(&self, query: &SearchQuery, result: &mut Listing) -> Option<ImageFinder> {
+        let sought = match (&query.digest, &query.digest_beginning) {
+            (Some(digest), _) => SoughtDigest(digest.to_string()),
+            // Other words, such as the hash of a commit, are not worth reading each manifest.
+            (None, Some(digits)) if digits.len() == SHOWN_DIGITS || !query.is_word => {
+                SoughtDigest(format!("sha256:{digits}"))
+            }
+            (None, _) => return None,
+        };
+        let store = Arc::clone(&self.backend.store);
+        let manifests = self.content.manifests.reader.clone();
+
+        let (finder, gap) = Box::pin(ImageFinder::new(store, manifests, Some(sought))).await;
+        result.gaps.extend(gap);
+        Some(finder)
+    }
+
+    async fn add_images(
+        &self,
+        names: &[Name],
+        query: &SearchQuery,
+        finder: Option<&ImageFinder>,
+        result: &mut Listing,
+    ) -> Result<(), RegistryError> {
+        result.images.extend(self.images_in(names, query).await?);
+
+        if let Some(finder) = finder {
+            let mut found = Box::pin(finder.search(names)).await;
+            result.containing.append(&mut found.images);
+            result.gaps.append(&mut found.gaps);
+        }
+        Ok(())
     }
 
     async fn images_in(
@@ -236,4 +298,8 @@ impl Browser {
             None => query.digest.iter().cloned().collect(),
         })
     }
+}
+
+fn is_full(page: &Listing) -> bool {
+    page.images.len().max(page.containing.len()) >= ROWS
 }

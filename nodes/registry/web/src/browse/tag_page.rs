@@ -308,7 +308,7 @@ impl RepositoryReader {
             FILTERED
         };
         let (names, within) = match first {
-            Some(names) if self.backend().is_on_bucket() => (names, Some(Duration::ZERO)),
+            Some(names) if self.backend().store.kind().is_bucket() => (names, Some(Duration::ZERO)),
             Some(names) => (names, Some(MANIFESTS_WITHIN)),
             None => (
                 tag_names(self.store(), &self.name, query.after, limit + 1).await?,

@@ -88,7 +88,7 @@ pub(super) fn is_fresh(list: &Reading<TagList>) -> bool {
 
 impl TagTimes {
     pub(super) fn new(content: &Arc<Content>, records: &Records) -> Self {
-        let is_on_bucket = content.backend.is_on_bucket();
+        let is_on_bucket = content.backend.store.kind().is_bucket();
         Self {
             content: Arc::clone(content),
             records: records.clone(),
@@ -124,7 +124,7 @@ impl TagTimes {
 
     /// Identifies the tags of the last reading, for a short list of a bucket.
     pub(super) fn fingerprint(&self, name: &Name) -> Option<u64> {
-        let applies = self.content.backend.is_on_bucket() && self.kept(name).is_none();
+        let applies = self.content.backend.store.kind().is_bucket() && self.kept(name).is_none();
         let list = self.lists.last(name).filter(|_| applies)?;
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let hashes = list.value.tags.all().map(|tag| hasher.hash_one(tag));

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::response::IntoResponse as _;
 use futures::stream;
 use http::{Method, Response, StatusCode, header};
-use roadstead_admin::{AdminClient, AdminError, AdminReply, Envelope};
+use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
 use roadstead_api::status::Status;
@@ -17,8 +17,8 @@ use roadstead_auth::{Granted, RequiredAccess};
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_mirror::RepositoryRoute;
-use roadstead_oci::{ErrorCode, Name};
-use roadstead_tokens::AccessTokenAdmin;
+use roadstead_oci::{ErrorCode, Name, NamePatterns};
+use roadstead_tokens::{AccessTokenAdmin, NewAccessToken};
 use roadstead_util::LogContext;
 use serde_json::Value;
 use tokio::runtime::Handle;
@@ -28,7 +28,7 @@ use tokio::time::timeout;
 
 use super::tokens::TokenPage;
 use super::{Visit, retention, session};
-use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
+use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, PROGRESS_HEADER, UNBUFFERED, WORD};
 
 /// Commands at a time; each takes a thread. They may wait for hours, as `replication wait` in each job of a pipeline, and a
 /// waiting thread takes little memory.
@@ -185,6 +185,16 @@ pub enum Right<'a> {
     Restore(&'a Name),
     Push(&'a Name),
     Delete(&'a Name),
+    /// Nothing but a login. The command itself leaves out what the caller may not pull.
+    Login,
+    /// To see the space and the retention of some repositories, or of all: [`Caller::administered`] says which.
+    SeeSpace,
+    /// To run retention in those.
+    RunRetention,
+    /// To undo changes in all repositories of a pattern.
+    RestoreAll(&'a str),
+    /// To end the undo in all repositories of a pattern.
+    Forget(&'a str),
     /// To manage one's own tokens.
     Tokens,
     /// To see the whole registry, and run its jobs. Without access rules, every user may.
@@ -215,6 +225,16 @@ impl Caller {
         self.visit.backend()
     }
 
+    /// The repositories that the caller administers, unless it oversees all.
+    pub fn administered(&self) -> Option<&NamePatterns> {
+        self.visit.frame.administered.as_ref()
+    }
+
+    /// Why retention is switched off, as far as the caller may know.
+    pub fn retention_doubt(&self) -> Option<String> {
+        retention::doubt(&self.visit)
+    }
+
     pub fn tokens(&self) -> AccessTokenAdmin {
         self.visit.api.registry.logins.access_tokens.admin()
     }
@@ -239,7 +259,7 @@ impl Caller {
             Right::SeeActors(name) => require_in(
                 name,
                 visit.shows_actors(name),
-                "this login may not push to the repository",
+                "this login may neither push to the repository nor audit it",
             ),
             Right::Restore(name) => require_in(
                 name,
@@ -256,10 +276,23 @@ impl Caller {
                 visit.check_pull(name).is_ok() && visit.may_delete(name),
                 "this login may not delete in the repository, or storage.delete.enabled is off",
             ),
+            Right::Login => Ok(()),
+            Right::SeeSpace if self.administered().is_some() => Ok(()),
+            Right::SeeSpace => require(
+                visit.frame.shows_status,
+                "this needs an administrator, who may do everything in a namespace or in the registry; a token is not enough, unless it has the action admin",
+            ),
+            Right::RunRetention => self
+                .check(Right::SeeSpace)
+                .and_then(|()| self.check_removal()),
+            Right::RestoreAll(pattern) => self.check_pattern(pattern, Right::Oversee),
+            Right::Forget(pattern) => self
+                .check_pattern(pattern, Right::Administer)
+                .and_then(|()| self.check_removal()),
             Right::Tokens => self.token_page().map(drop),
             Right::Oversee => require(
                 visit.frame.shows_status,
-                "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin, and is a robot's or such a user's",
+                "this needs an administrator of the whole registry, who may do everything; a token is not enough, unless it has the action admin",
             ),
             Right::Administer => {
                 self.check(Right::Oversee)?;
@@ -275,28 +308,45 @@ impl Caller {
             }
             Right::Remove => {
                 self.check(Right::Oversee)?;
-                require(
-                    visit.is_removal_on(),
-                    "this registry is read-only, or storage.delete.enabled is off",
-                )
+                self.check_removal()
             }
         }
     }
 
-    /// Whether the caller may have the secret of a new token of this owner, or of a robot.
-    pub async fn check_new_token(&self, owner: Option<&str>) -> Result<(), String> {
+    /// The administrator of some repositories may name only those. Any other caller needs the `general` right.
+    fn check_pattern(&self, pattern: &str, general: Right<'_>) -> Result<(), String> {
+        match self.administered() {
+            Some(administered) if administered.covers(pattern) => Ok(()),
+            Some(administered) => Err(format!(
+                "this login administers only {}, and not all of {pattern}",
+                administered.as_slice().join(", ")
+            )),
+            None => self.check(general),
+        }
+    }
+
+    fn check_removal(&self) -> Result<(), String> {
+        require(
+            self.visit.is_removal_on(),
+            "this registry is read-only, or storage.delete.enabled is off",
+        )
+    }
+
+    /// The token with its final name, if the caller may have its secret.
+    pub async fn permitted_token(&self, new: NewAccessToken) -> Result<NewAccessToken, String> {
         let tokens = self
             .tokens()
             .list()
             .await
             .map_err(|error| error.to_string())?;
-        let is_robot = owner.is_none();
-        let (holder, _groups) = self.token_page()?.holder(is_robot, &tokens)?;
+        let page = self.token_page()?;
+        let (holder, _groups) = page.holder(new.owner.is_none(), &tokens)?;
 
         require(
-            holder.as_deref() == owner,
+            holder == new.owner,
             "only its owner may create or renew the token of a user",
-        )
+        )?;
+        page.permitted(new)
     }
 
     fn token_page(&self) -> Result<TokenPage<'_>, String> {
@@ -317,10 +367,16 @@ impl Caller {
     pub fn leader(&self) -> AdminClient {
         let api = Arc::clone(&self.visit.api);
         let requester = retention::requester(&self.visit.request);
+        let within = self.administered().cloned();
 
         AdminClient::Node(Box::new(move |mut envelope: Envelope| {
             let commands = api.options.commands.clone();
             envelope.requester = Some(requester.clone());
+            if let AdminCommand::Retention(command) = &envelope.command
+                && command.names_no_repository()
+            {
+                envelope.within.clone_from(&within);
+            }
 
             let (output, replies) = mpsc::unbounded_channel();
             let sending = async move {
@@ -353,6 +409,15 @@ impl Caller {
                 ended = work => Some(ended),
             }
         })
+    }
+
+    pub fn wants_progress(&self) -> bool {
+        self.visit.request.headers.contains_key(PROGRESS_HEADER)
+    }
+
+    /// A client that is behind misses this state of the line, and gets a later one.
+    pub fn show_progress(&self, line: String) {
+        let _or_the_next = self.events.try_send(CommandEvent::Progress(line));
     }
 
     /// Blocks the command's thread while the client is behind.

@@ -35,8 +35,14 @@ pub(super) async fn repositories(
     if query.digest_beginning.is_some() {
         list.images = Box::pin(without_hidden(visit, web, list.images)).await?;
     }
+    // An image without a tag that is the digest itself is in the other list already.
+    list.containing.retain(|image| {
+        let is_listed = query.digest.as_ref() == Some(&image.digest);
+        !image.tags.is_empty() || (!is_listed && visit.shows_untagged(&image.repository))
+    });
+
     let is_empty = list.folders.is_empty() && list.repositories.is_empty();
-    let is_over = list.images.is_empty() && list.next.is_none();
+    let is_over = !list.has_images() && list.next.is_none();
     if is_empty && is_over && visit.request.user().is_none() && visit.frame.has_login {
         return Err(PageError::LoginNeeded);
     }
@@ -58,7 +64,7 @@ pub(super) async fn repositories(
         search: search.to_owned(),
         groups,
         is_first: after.is_empty(),
-        lacks_image: query.wants_image() && list.images.is_empty(),
+        lacks_image: query.wants_image() && !list.has_images(),
         list,
         may_push: may_push_example(visit),
     }))

@@ -2,13 +2,16 @@
 
 mod running;
 
+use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use http::StatusCode;
 use roadstead_api::error;
 use roadstead_content::{Cause, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 use tokio::time::timeout;
 
 use super::background::in_background;
@@ -94,6 +97,7 @@ fn immutable_among(visit: &Visit, name: &Name, tags: &[Tag]) -> Result<Vec<Tag>,
 fn outcome(visit: &Visit, name: Name) -> DeletionAnswer<'_> {
     DeletionAnswer {
         frame: &visit.frame,
+        journal: &visit.content().backend.journal,
         may_undo: visit.may_restore(&name),
         name,
         deleted: Vec::new(),
@@ -188,8 +192,14 @@ async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag
         )
         .await?;
     let mut view = outcome(visit, name.clone());
-    for SelectedTag { tag, digest } in tags {
-        match service.delete(&name, &tag, Some(&digest), &origin).await {
+    let deletions = tags.iter().map(|SelectedTag { tag, digest }| {
+        let deleting = service.delete(&name, tag, Some(digest), &origin);
+        deleting.map(Ok::<_, Infallible>)
+    });
+    let Ok(results) = run_side_by_side(ITEMS_AT_ONCE, deletions).boxed().await;
+
+    for (SelectedTag { tag, .. }, deleted) in tags.into_iter().zip(results) {
+        match deleted {
             Ok(true) => view.deleted.push(tag),
             Ok(false) => view.failed.push((tag, "points to another image by now")),
             // Another visitor was faster.

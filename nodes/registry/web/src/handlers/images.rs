@@ -2,7 +2,8 @@
 
 use axum::response::IntoResponse as _;
 use http::header;
-use roadstead_content::{BlockedContent, HistoryQuery, RegistryError};
+use roadstead_content::RegistryError;
+use roadstead_images::{BlockedContent, ChangeFilter, HistoryQuery};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_retention::RunningDeletion;
 
@@ -51,8 +52,10 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
     let list = (page.set == ImageSet::Untagged, page.is_large);
-    let planner = visit.api.registry.retention.planner.as_ref();
-    page.lacks_marks |= !reader.mark_due(planner, list, page.tags_mut()).await;
+    let planner = visit.api.registry.retention.planner();
+    page.lacks_marks |= !reader
+        .mark_due(planner.as_ref(), list, page.tags_mut())
+        .await;
     Ok(render(&RepositoryView {
         frame: &visit.frame,
         name: name.clone(),
@@ -94,10 +97,10 @@ pub(super) async fn image(
         }
     }
     image.pushed_by.take_if(|_| !visit.shows_actors(name));
-    let planner = visit.api.registry.retention.planner.as_ref();
+    let planner = visit.api.registry.retention.planner();
     let (list, tags) = ((false, image.is_large), &mut image.tags);
     reader
-        .mark_due(planner, list, vec![(&image.digest, tags)])
+        .mark_due(planner.as_ref(), list, vec![(&image.digest, tags)])
         .await;
     Ok(render(&ImageView {
         frame: &visit.frame,
@@ -182,6 +185,7 @@ pub(super) async fn history(
 ) -> Result<String, PageError> {
     visit.check_pull(name)?;
     let query = HistoryQuery {
+        filter: ChangeFilter::default(),
         name,
         only: tag.cloned().map(Reference::Tag),
         from: visit.parameter("from").parse().unwrap_or(0),

@@ -1,4 +1,4 @@
-//! The commands of retention, for visitors who may do everything.
+//! The commands of retention: for the whole registry, or for the repositories that the visitor administers.
 
 use std::time::Duration;
 
@@ -8,6 +8,8 @@ use roadstead_admin::{
     TagSelection,
 };
 use roadstead_api::{ApiRequest, Viewer, error};
+use roadstead_auth::overlap;
+use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Unavailable;
@@ -31,28 +33,26 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// What goes and when, the decisions a page at a time, and the tags that can be restored.
 pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageError> {
-    let retention = visit.api.registry.retention.clone();
+    let retention = visit.retention();
     let filter = visit.parameter("removed").trim();
-    let settings = visit.config().retention.as_ref();
+    let policy = visit.api.registry.policy();
+    let settings = policy.retention.as_ref();
     let mut removed = retention.restorable().await?;
     let viewer = visit.viewer();
     removed.retain(|it| viewer.may_read(Some(&it.repository)));
     removed.retain(|it| format!("{}:{}", it.repository, it.listed_tag()).contains(filter));
     let differences = timeout(COMPARED_WITHIN, retention.differences()).await;
     let differences = differences.ok().and_then(Result::ok).unwrap_or_default();
+    let differences = shown_differences(visit, differences);
     let is_paused = !differences.is_empty() || visit.backend().is_read_only();
     let mut view = RetentionView {
         frame: &visit.frame,
-        rules: settings.map_or(&[], |it| &it.rules),
-        problem: visit.config().suspects.retention(),
+        rules: shown_rules(visit, settings.map_or(&[], |it| &it.rules)),
+        problem: doubt(visit),
         may_run: visit.is_removal_on(),
         settings: retention.fingerprint().to_string(),
         differences,
-        schedule: match retention.scheduled_run().await? {
-            _ if is_paused => RetentionSchedule::Paused,
-            None => RetentionSchedule::OnRequest,
-            Some(run) => RetentionSchedule::Run(run),
-        },
+        schedule: RetentionSchedule::Paused,
         undo: settings.map_or_default(|it| it.undo),
         outlook: None,
         later: None,
@@ -60,8 +60,9 @@ pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageErro
         restorable: &removed[..removed.len().min(ROWS)],
         all_restorable: removed.len(),
     };
-    if let Some(planner) = &retention.planner {
-        let audience = viewer.audience();
+    if let Some(planner) = retention.planner() {
+        // A count by former rules must not stand for the present ones.
+        let audience = Some(format!("{}\n{:?}", view.settings, visit.audience()));
         let planner = &planner.showing(move |name| viewer.may_read(Some(name)));
         let count = Box::pin(outlook(planner.clone()));
         view.outlook = web.outlook.get(audience, visit.frame.now, count).await;
@@ -71,7 +72,56 @@ pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageErro
             view.later = Some(Box::pin(later_page(planner, removes, after, from)).await?);
         }
     }
+
+    if !is_paused {
+        let uncounted = TagCount::default();
+        let counted = view
+            .outlook
+            .as_ref()
+            .map_or(&uncounted, |outlook| &outlook.value.count);
+        let run = retention.scheduled_run(counted).await?;
+        view.schedule = run.map_or(RetentionSchedule::OnRequest, RetentionSchedule::Run);
+    }
     Ok(render(&view))
+}
+
+/// The rules with their numbers. The administrator of a namespace sees only the patterns that can apply to it.
+fn shown_rules(visit: &Visit, rules: &[RetentionRule]) -> Vec<(usize, RetentionRule)> {
+    let mut rules: Vec<_> = (1..).zip(rules.iter().cloned()).collect();
+    let Some(administered) = &visit.frame.administered else {
+        return rules;
+    };
+
+    let can_apply = |pattern: &String| {
+        let mut own = administered.as_slice().iter();
+        own.any(|own| overlap(own, pattern))
+    };
+    for (_number, rule) in &mut rules {
+        rule.repositories.retain(can_apply);
+        rule.except_repositories.retain(can_apply);
+    }
+    rules.retain(|(_number, rule)| !rule.repositories.is_empty());
+    rules
+}
+
+/// Why retention is switched off. The doubtful setting may be that of another namespace.
+pub(super) fn doubt(visit: &Visit) -> Option<String> {
+    const UNNAMED: &str = "retention removes nothing because of a doubtful setting; ask the registry's administrators";
+
+    let doubt = visit.api.registry.policy().suspects.retention()?;
+    Some(if visit.frame.shows_status {
+        doubt
+    } else {
+        UNNAMED.to_owned()
+    })
+}
+
+/// Only visitors who see the status learn the addresses of nodes.
+fn shown_differences(visit: &Visit, mut differences: Vec<String>) -> Vec<String> {
+    if !visit.frame.shows_status && !differences.is_empty() {
+        differences = vec!["nodes have different settings for retention".to_owned()];
+    }
+    differences
 }
 
 /// Restores a tag, or asks for the confirmation of a run, or runs.
@@ -83,9 +133,14 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
     if !visit.backend().lease.is_held() {
         return Ok(error::no_lease());
     }
-    let retention = visit.api.registry.retention.clone();
+    let retention = visit.retention();
     if let Ok(tag) = form.field("restore").parse::<TagSelection>() {
         visit.check_pull(&tag.repository)?;
+        let administered = visit.frame.administered.as_ref();
+        if administered.is_some_and(|patterns| !patterns.has(&tag.repository)) {
+            return Err(PageError::Hidden);
+        }
+
         // Like a push, this needs no leader.
         let command = RetentionCommand::Restore(vec![tag]);
         let restoring = retention.carry_out(&command, &drop);
@@ -94,19 +149,19 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         let image = format!("/{}", form.field("restore"));
         return Ok(redirect(&visit.frame, &image));
     }
-    if let Some(text) = visit.config().suspects.retention() {
+    if let Some(text) = doubt(visit) {
         return Err(PageError::conflict("Retention", text));
     }
-    check_settings(&retention, form.field("settings")).await?;
-    let planner = retention.planner.as_ref().filter(|_| visit.is_removal_on());
+    check_settings(visit, &retention, form.field("settings")).await?;
+    let planner = retention.planner().filter(|_| visit.is_removal_on());
     let planner = planner.ok_or_else(PageError::not_found)?;
-    let counted = Box::pin(count(planner, visit.viewer())).await?;
+    let counted = Box::pin(count(&planner, visit.viewer())).await?;
     let (all, to_remove) = (counted.all, counted.to_remove);
     // The visitor is asked again if more would go than the page named.
     let confirmed = form.field("sure").parse::<usize>();
     if !confirmed.is_ok_and(|named| to_remove.total() <= named) {
-        let settings = visit.config().retention.as_ref();
-        let undo = settings.map_or_default(|it| it.undo);
+        let policy = visit.api.registry.policy();
+        let undo = policy.retention.as_ref().map_or_default(|it| it.undo);
         let question = RetentionQuestion {
             frame: &visit.frame,
             all,
@@ -140,7 +195,10 @@ pub(super) fn requester(request: &ApiRequest) -> Requester {
 async fn run(visit: &Visit, web: &Web, command: RetentionCommand) -> PageResult {
     let commands = visit.api.options.commands.clone();
     let run = AdminCommand::Retention(command);
-    let envelope = Envelope::new(run, Some(requester(&visit.request)));
+    let envelope = Envelope {
+        within: visit.frame.administered.clone(),
+        ..Envelope::new(run, Some(requester(&visit.request)))
+    };
     let running = async move {
         let (mut last, mut untagged) = (String::new(), 0);
         let mut on_reply = |reply| {
@@ -163,7 +221,7 @@ async fn run(visit: &Visit, web: &Web, command: RetentionCommand) -> PageResult 
     Ok(message(&visit.frame, StatusCode::OK, "Retention", &text))
 }
 
-/// The numbers are of all repositories, since a run is. The warnings name only those that the visitor may see.
+/// The numbers are of all repositories of the run. The warnings name only those that the visitor may see.
 async fn count(planner: &RetentionPlanner, viewer: Viewer) -> Result<TagCount, RegistryError> {
     let mut counted = planner.count().await?;
     if viewer.audience().is_some() {
@@ -180,10 +238,15 @@ fn forget_counts(web: &Web) {
 }
 
 /// Refuses a run by other settings than those of the preview, which another node may have shown, or this one before a
-/// restart. A form without a fingerprint is not compared.
-async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), PageError> {
-    let text = match retention.differences().await?.first() {
-        Some(difference) => format!("The {difference}. Restart them with the same settings."),
+/// reload. A form without a fingerprint is not compared.
+async fn check_settings(
+    visit: &Visit,
+    retention: &Retention,
+    previewed: &str,
+) -> Result<(), PageError> {
+    let differences = shown_differences(visit, retention.differences().await?);
+    let text = match differences.first() {
+        Some(difference) => format!("The {difference}. Give them the same settings."),
         None if previewed.is_empty() || previewed == retention.fingerprint().to_string() => {
             return Ok(());
         }

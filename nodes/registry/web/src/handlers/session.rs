@@ -128,6 +128,8 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
         Some(label) => format!("{user} ({label})"),
         None => user.to_owned(),
     };
+    let shows_status = granted.is_some_and(Granted::oversees);
+    let administered = granted.filter(|_| !shows_status).map(Granted::administered);
     Frame {
         base: format!("{removed}{prefix}{UI_PATH}"),
         host: host.to_owned(),
@@ -135,11 +137,12 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
         user: request.user().map(labelled),
         has_login,
         shows_tokens: has_login && granted.is_some_and(Granted::manages_tokens),
-        shows_status: granted.is_some_and(Granted::oversees),
+        shows_status,
+        administered: administered.filter(|patterns| !patterns.is_empty()),
         is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),
         has_history: false,
-        now: api.options.telemetry.now(),
+        now: api.registry.content.backend.journal.now().into(),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Access tokens: users list, create, renew and revoke their own, and administrators also those of robots. Administrators
-//! see and revoke those of other users.
+//! see and revoke those of other users. The administrators of a namespace manage its robots.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,10 @@ use roadstead_config::OIDC_PREFIX;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::AccessTokenRecord;
-use roadstead_tokens::{AccessTokenAdmin, AccessTokenError, NewAccessToken, TokenList};
+use roadstead_telemetry::request;
+use roadstead_tokens::{
+    AccessTokenAdmin, AccessTokenError, NewAccessToken, TokenList, is_robot_within,
+};
 
 use super::form::Form;
 use super::{PageError, PageResult, Visit, Web, html_response, page, redirect, session};
@@ -31,7 +34,7 @@ const PER_OWNER: usize = 100;
 const USUAL_DAYS: u32 = 90;
 const MAX_DAYS: u32 = 3650;
 
-const ROBOTS_NEED_A_RULE: &str = "only users who may do everything by an access rule create robots; use a personal token, or run \
+const ROBOTS_NEED_A_RULE: &str = "only administrators create robots: users who may do everything by an access rule, or have the action admin; use a personal token, or run \
     `roadstead token create` on the server";
 
 /// The page for a user who may manage tokens.
@@ -134,14 +137,11 @@ impl<'a> TokenPage<'a> {
         new: Result<NewAccessToken, String>,
         renewed: Option<&TokenRow>,
     ) -> Result<Result<Response<Body>, String>, PageError> {
-        let new = match new {
+        let log = |reason: &String| request::denied(StatusCode::BAD_REQUEST.as_u16(), Some(reason));
+        let new = match new.and_then(|new| self.permitted(new).inspect_err(log)) {
             Ok(new) => new,
             Err(problem) => return Ok(Err(problem)),
         };
-        if new.administers() && !self.granted.administers() {
-            let problem = "only administrators give a token the action admin";
-            return Ok(Err(problem.to_owned()));
-        }
 
         let admin = self.admin();
         let scope = new
@@ -177,6 +177,26 @@ impl<'a> TokenPage<'a> {
         }
     }
 
+    /// Whether the visitor administers the registry, or some repositories.
+    fn has_robots(&self) -> bool {
+        self.granted.administers() || self.visit.frame.administered.is_some()
+    }
+
+    /// The token with its final name, if the visitor may give it its rights.
+    pub(super) fn permitted(&self, mut new: NewAccessToken) -> Result<NewAccessToken, String> {
+        if new.administers() && !self.has_robots() {
+            return Err("only administrators give a token the action admin, and without access rules no user is one".to_owned());
+        }
+        if let Some(administered) = &self.visit.frame.administered
+            && new.owner.is_none()
+        {
+            new.place_within(administered)?;
+        }
+
+        new.follow_rules(self.visit.api.registry.policy().access.as_ref())?;
+        Ok(new)
+    }
+
     /// The owner of a new token, and their groups.
     pub(super) fn holder(
         &self,
@@ -187,7 +207,7 @@ impl<'a> TokenPage<'a> {
         let own = tokens
             .iter()
             .filter(|(_, record)| self.owns(record) && record.is_valid(now));
-        match (is_robot, self.granted.administers()) {
+        match (is_robot, self.has_robots()) {
             (true, true) => Ok((None, Vec::new())),
             (true, false) => Err(ROBOTS_NEED_A_RULE.to_owned()),
             // It would outlast this token, and the limit that single sign-on sets.
@@ -203,8 +223,8 @@ impl<'a> TokenPage<'a> {
 
     fn new_token(&self, form: &TokenForm, tokens: &TokenList) -> Result<NewAccessToken, String> {
         let (owner, groups) = self.holder(form.is_robot, tokens)?;
-        // An empty list would mean all actions.
-        if form.actions.is_empty() {
+        // For a user, an empty list would mean all actions. A robot may have its rights from the access rules.
+        if form.actions.is_empty() && !form.is_robot {
             return Err("choose at least one action".to_owned());
         }
         let repositories = form
@@ -219,6 +239,7 @@ impl<'a> TokenPage<'a> {
             actions: form.actions.clone(),
             expires: self.expiry(&form.days, form.is_robot)?,
             creator: self.user.to_owned(),
+            is_named_by_rules: false,
         };
         if new.pushes_without_pull() {
             return Err("a push needs the action pull, too".to_owned());
@@ -264,7 +285,7 @@ impl<'a> TokenPage<'a> {
         form: TokenForm,
         problem: Option<String>,
     ) -> PageResult {
-        let (administers, now) = (self.granted.administers(), self.now);
+        let (administers, now) = (self.has_robots(), self.now);
         let mut shown = self.rows(tokens);
         shown.sort_by_key(|TokenRow { record: it, .. }| {
             Reverse((it.is_valid(now.into()), self.owns(it), it.created))
@@ -292,7 +313,11 @@ impl<'a> TokenPage<'a> {
     fn rows(&self, tokens: &TokenList) -> Vec<TokenRow> {
         let (administers, now) = (self.granted.administers(), self.now);
         let (to_review, renewed) = (tokens.to_review(now.into()), tokens.renewed(now.into()));
-        let visible = tokens.iter().filter(|(_, it)| administers || self.owns(it));
+        let administered = self.visit.frame.administered.as_ref();
+        let visible = tokens.iter().filter(|(_, record)| {
+            let is_own_robot = |patterns| is_robot_within(&record.token, patterns);
+            administers || self.owns(record) || administered.is_some_and(is_own_robot)
+        });
         let rows = visible.map(|(id, record)| {
             let token = &record.token;
             let status = if record.revoked.is_some() {

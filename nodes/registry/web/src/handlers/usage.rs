@@ -1,4 +1,4 @@
-//! Where the space is, for visitors who may do everything.
+//! Where the space is: in the whole registry, or in the repositories that the visitor administers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use roadstead_admin::{AdminCommand, AdminReply, CollectTiming, CollectTotals, En
 use roadstead_auth::Granted;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::set;
+use roadstead_quotas::QuotaStatus;
 use roadstead_repository::CollectOptions;
 use roadstead_util::format_size;
 
@@ -28,13 +29,14 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const BLOBS_FOR_ONE_READ: usize = 10;
 
 pub(super) async fn usage(visit: &Visit, web: &Web) -> String {
-    let counter = Arc::clone(&web.browser.counter);
-    let registry = Arc::clone(&visit.api.registry);
+    let administered = visit.frame.administered.as_ref();
+    let counter = web.browser.counter.within(administered.cloned());
+    let policy = visit.api.registry.policy();
     let viewer = visit.viewer();
-    let audience = viewer.audience();
+    let audience = visit.audience();
     let count = async move {
         let usage = counter.count().await?;
-        let untagged = counter.count_untagged(registry.config()).await?;
+        let untagged = counter.count_untagged(&policy).await?;
         let reads = untagged.blobs / BLOBS_FOR_ONE_READ;
         let objects = usage.total.tags + usage.total.manifests.max(reads);
         let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
@@ -48,8 +50,8 @@ pub(super) async fn usage(visit: &Visit, web: &Web) -> String {
     render(&UsageView {
         frame: &visit.frame,
         space,
-        quotas,
-        disk,
+        quotas: QuotaStatus::within(quotas, administered, &visit.api.registry.policy()),
+        disk: disk.filter(|_| administered.is_none()),
         may_collect: visit.is_removal_on() && administers(visit),
         needs_administrator: !administers(visit),
         collects_untagged: visit.config().gc.untagged,

@@ -8,6 +8,7 @@ use roadstead_config::Config;
 use roadstead_content::{Backend, Content};
 use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::Name;
+use roadstead_retention::Retention;
 
 use super::PageError;
 use crate::frame::Frame;
@@ -44,6 +45,22 @@ impl Visit {
         Viewer::of(&self.api, &self.request)
     }
 
+    /// Visitors with the same audience get the same counts.
+    pub(super) fn audience(&self) -> Option<String> {
+        let of_mirrors = self.viewer().audience();
+        match self.frame.administered_text() {
+            Some(patterns) => Some(format!("{patterns}\n{}", of_mirrors.unwrap_or_default())),
+            None => of_mirrors,
+        }
+    }
+
+    /// Retention, as far as the visitor administers it.
+    pub(super) fn retention(&self) -> Retention {
+        let mut retention = self.api.registry.retention.clone();
+        retention.within.clone_from(&self.frame.administered);
+        retention
+    }
+
     /// A value of the query; empty if it is absent.
     pub(super) fn parameter(&self, name: &str) -> &str {
         self.request.query.get(name).unwrap_or_default()
@@ -62,7 +79,7 @@ impl Visit {
         if self.request.user().is_none() && self.frame.has_login {
             return Err(PageError::LoginNeeded);
         }
-        Err(PageError::not_found())
+        Err(PageError::Hidden)
     }
 
     /// Whether the history names the users who made its changes. Visitors who may only pull do not see them.
@@ -73,7 +90,7 @@ impl Visit {
     /// Whether untagged images and former digests are listed. An image may have lost its tag because it holds a secret,
     /// and its digest is enough to pull it.
     pub(super) fn shows_untagged(&self, name: &Name) -> bool {
-        self.is_granted(|it| it.may_push(name) || it.administers())
+        self.is_granted(|it| it.may_audit(name) || it.administers())
     }
 
     pub(super) fn may_push(&self, name: &Name) -> bool {

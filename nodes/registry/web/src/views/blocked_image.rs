@@ -1,7 +1,7 @@
 //! A blocked image. The view has nothing of its content, which may hold a secret.
 
 use askama::Template;
-use roadstead_content::BlockedContent;
+use roadstead_images::BlockedContent;
 use roadstead_oci::{Digest, Name, Reference};
 
 use super::image::image_title;

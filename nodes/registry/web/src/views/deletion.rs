@@ -1,7 +1,7 @@
 //! Deletions: a page that names what will go, and one that says what went.
 
 use askama::Template;
-use roadstead_content::journal_time;
+use roadstead_journal::Journal;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_repository::Hold;
@@ -96,6 +96,8 @@ fn immutable_warning(tags: &[Tag]) -> Option<String> {
 #[template(path = "deleted.html")]
 pub(crate) struct DeletionAnswer<'a> {
     pub frame: &'a Frame,
+    /// Its clock dates the deletion.
+    pub journal: &'a Journal,
     pub name: Name,
     pub deleted: Vec<Tag>,
     /// The tags that were not deleted, each with the reason.
@@ -142,7 +144,7 @@ impl DeletionAnswer<'_> {
         let ended = if self.continues {
             RunningDeletion::NO_END
         } else {
-            journal_time()
+            self.journal.now()
         };
         (Timestamp::from(self.frame.now).0, ended.0)
     }

@@ -1,7 +1,7 @@
 //! The changes of a tag, or of all tags of a repository.
 
 use askama::Template;
-use roadstead_content::HistoryPage;
+use roadstead_images::HistoryPage;
 use roadstead_oci::{Digest, Name, Tag};
 
 use crate::frame::Frame;

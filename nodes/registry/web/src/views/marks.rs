@@ -1,6 +1,6 @@
 //! The marks (badges) of an image, such as "signed", in its row and in its view.
 
-use roadstead_content::BlockedContent;
+use roadstead_images::BlockedContent;
 use roadstead_oci::Tag;
 use roadstead_repository::Hold;
 

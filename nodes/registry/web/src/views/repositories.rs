@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use askama::Template;
-use roadstead_content::{SpaceUsage, UsageReport};
+use roadstead_images::{FoundImage, SpaceUsage, UsageReport};
 use roadstead_oci::{Name, Reference};
 
 use super::{last_part, query};
@@ -43,10 +43,20 @@ pub(crate) struct Listing {
     pub repositories: Vec<Name>,
     /// The images that a search has found by a tag or a digest.
     pub images: Vec<(Name, Reference)>,
+    /// The images that contain the whole digest of a search, as `roadstead find` gives them.
+    pub containing: Vec<FoundImage>,
+    /// A sentence about each part that the search for those could not read.
+    pub gaps: Vec<String>,
     /// Where the next page begins.
     pub next: Option<String>,
     /// The search ran out of time before it had seen all repositories, or filled the page.
     pub is_partial: bool,
+}
+
+impl Listing {
+    pub(crate) fn has_images(&self) -> bool {
+        !self.images.is_empty() || !self.containing.is_empty()
+    }
 }
 
 /// Repositories with the same namespace.
@@ -85,6 +95,20 @@ impl Amount {
 
     pub(crate) fn is_one(self) -> bool {
         self.counted == 1 && !self.more
+    }
+}
+
+/// As in `layer (linux/amd64, linux/arm64)`.
+fn found_as(image: &FoundImage) -> String {
+    let role = image
+        .found
+        .as_ref()
+        .map_or_default(|(role, _digest)| role.to_string());
+    let platforms = Vec::from_iter(image.platforms.iter().map(String::as_str)).join(", ");
+    if platforms.is_empty() {
+        role
+    } else {
+        format!("{role} ({platforms})")
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
-use roadstead_content::BlockedContent;
+use roadstead_images::BlockedContent;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::ImageState;
 use roadstead_util::Age;

@@ -54,7 +54,8 @@ pub(crate) enum RetentionSchedule {
 #[template(path = "retention.html")]
 pub(crate) struct RetentionView<'a> {
     pub frame: &'a Frame,
-    pub rules: &'a [RetentionRule],
+    /// Each with its number.
+    pub rules: Vec<(usize, RetentionRule)>,
     /// Names the settings that seem mistyped, and have switched retention off.
     pub problem: Option<String>,
     pub may_run: bool,
@@ -139,7 +140,13 @@ fn keeps(rule: &RetentionRule) -> String {
     } else {
         ""
     };
-    format!("{}{untagged}", criteria.join(", and "))
+    let in_use = rule.in_use.map_or_default(|period| {
+        format!(
+            "; a pull keeps a former image for {}",
+            format::duration(period)
+        )
+    });
+    format!("{}{untagged}{in_use}", criteria.join(", and "))
 }
 
 /// `2 tags and 3 untagged images`; with `all`, `2 of 25 tags`.
@@ -163,7 +170,11 @@ impl RetentionView<'_> {
             (None, Some(count)) if count.to_remove.total() == 0 => self.all_stay(count.all),
             (None, Some(count)) => self.forecast(count),
             (None, None) if self.rules.is_empty() => {
-                Answer::new(" idle", STAY, "The configuration has no retention.rules.")
+                let reason = match self.frame.administered {
+                    Some(_) => "No retention rule names your repositories.",
+                    None => "The configuration has no retention.rules.",
+                };
+                Answer::new(" idle", STAY, reason)
             }
             (None, None) => Answer::new(
                 " idle",
@@ -217,9 +228,17 @@ impl RetentionView<'_> {
                 if due.total() == 0 {
                     (tone, waits)
                 } else {
-                    let dry = run.after_dry_run.map(|_| when(run.at));
-                    let dry = dry
-                        .map(|at| format!("The rules are new, so the run {at} removes nothing."));
+                    let dry = match (run.after_dry_run, run.paused) {
+                        (Some(_), _) => Some(format!(
+                            "The rules are new, so the run {} removes nothing.",
+                            when(run.at)
+                        )),
+                        (None, 0) => None,
+                        (None, paused) => Some(format!(
+                            "Some rules are new, so {} of them go one run later.",
+                            format::number(paused)
+                        )),
+                    };
                     details.extend(
                         dry.into_iter()
                             .chain((tags + untagged > 0).then_some(waits)),

@@ -56,7 +56,7 @@ pub(crate) struct TokensView<'a> {
     /// The first rows of the neighbouring pages.
     pub previous: Option<usize>,
     pub next: Option<usize>,
-    /// Whether the visitor manages the tokens of all users, and robots.
+    /// Whether the visitor manages robots.
     pub administers: bool,
     /// The longest life of a new token, if there is a limit.
     pub max_days: Option<u32>,
@@ -138,8 +138,20 @@ impl TokenRow {
 
     fn scope(&self) -> String {
         let token = &self.record.token;
+        if token.actions.is_empty() {
+            return "do what the access rules allow it".to_owned();
+        }
+
+        let places: Vec<String> = token.repositories.iter().map(|it| place(it)).collect();
+        let places: Vec<&str> = places.iter().map(String::as_str).collect();
         if token.actions.iter().any(|action| action == "admin") {
-            return "administer the registry".to_owned();
+            let is_whole = token.repositories.iter().any(|pattern| pattern == "**");
+            let places = if is_whole {
+                "the registry".to_owned()
+            } else {
+                listed(&places)
+            };
+            return format!("administer {places}");
         }
 
         let actions = token.actions.iter().map(|action| match action.as_str() {
@@ -148,8 +160,6 @@ impl TokenRow {
             "catalog" => "list names",
             other => other,
         });
-        let places: Vec<String> = token.repositories.iter().map(|it| place(it)).collect();
-        let places: Vec<&str> = places.iter().map(String::as_str).collect();
         let actions: Vec<&str> = actions.collect();
         format!("{} in {}", listed(&actions), listed(&places))
     }

@@ -1,10 +1,12 @@
 //! Where the space is: in all repositories, in quotas, and in the largest repositories.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use askama::Template;
-use roadstead_content::{HeldBytes, QuotaStatus, SpaceReport, UsageReport};
+use roadstead_images::{NamespaceShare, UsageReport};
 use roadstead_oci::Name;
+use roadstead_quotas::{HeldBytes, QuotaStatus, SpaceReport};
 use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
 
@@ -39,6 +41,7 @@ pub(crate) struct SpaceSummary {
     failure: Option<String>,
     repositories: usize,
     largest: Vec<(Name, HeldBytes)>,
+    namespaces: Vec<(Name, NamespaceShare)>,
 }
 
 struct Bar {
@@ -90,7 +93,16 @@ impl SpaceSummary {
             let held = untagged.repositories.get(name).copied().unwrap_or_default();
             (name.clone(), held)
         });
+
+        // A namespace is named only for a repository that the visitor may see.
+        let shown = usage.repositories.keys().filter(|name| is_shown(name));
+        let shown: BTreeSet<Name> = shown.map(Name::namespace).collect();
+        let mut namespaces = usage.largest_namespaces();
+        namespaces.retain(|(name, _share)| shown.contains(name));
+        namespaces.truncate(rows);
+
         Self {
+            namespaces,
             total: untagged.total,
             storage: untagged.storage,
             failure: untagged.failure.clone(),
@@ -101,7 +113,7 @@ impl SpaceSummary {
 
     fn headline(&self) -> String {
         let repositories = match self.repositories {
-            0 => return "The registry has no images.".to_owned(),
+            0 => return "There are no images.".to_owned(),
             1 => "1 repository takes".to_owned(),
             count => format!("{} repositories take", format::number(count)),
         };

@@ -65,6 +65,7 @@ fn endpoint(name: &str, url: impl Into<String>) -> Endpoint {
         backoff: Duration::from_millis(1),
         ordered: false,
         headers: Vec::new(),
+        header_files: Vec::new(),
         ignored_media_types: Vec::new(),
         ignored_actions: Vec::new(),
     }

@@ -219,13 +219,13 @@ fn the_space_of_mirrors_is_shown_or_explained() {
         let view = ClusterReport::new(reported, Some(nodes()));
         ClusterReport { mirrors, ..view }
     };
-    let mirror = roadstead_mirror::MirrorSpaceStatus {
+    let mirror = roadstead_commands::MirrorSpaceStatus {
         mirror: "docker.io".to_owned(),
         upstream: "https://registry-1.docker.io".to_owned(),
         images: 12,
         bytes: 1_234_567_890,
         limit: None,
-        traffic: roadstead_mirror::MirrorTraffic::default(),
+        traffic: roadstead_commands::MirrorTraffic::default(),
         unmanaged: Vec::new(),
         evicted_images: 0,
         evicted_bytes: 0,
@@ -281,12 +281,17 @@ fn a_change_of_the_secret_shows_when_the_previous_one_can_be_removed() {
 }
 
 #[test]
-fn a_node_that_hears_no_member_has_no_lease_although_the_leader_renews_it() {
-    for (is_cut_off, state) in [(true, "no lease"), (false, "serving")] {
+fn a_node_that_hears_no_leader_has_no_lease_although_the_leader_renews_it() {
+    for (is_cut_off, keeps_lacking_lease, state) in [
+        (true, false, "no lease"),
+        (false, true, "no lease"),
+        (false, false, "serving"),
+    ] {
         let announcement = serde_json::json!({
             "address": "node-a.example.com:5000",
             "lacks_lease": true,
             "is_cut_off": is_cut_off,
+            "keeps_lacking_lease": keeps_lacking_lease,
         });
         let mut leader = status(1, Some(1));
         leader.reports.push(announcement.to_string().into_bytes());

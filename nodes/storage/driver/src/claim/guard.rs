@@ -122,7 +122,7 @@ impl Interceptor for ClaimGuard {
 
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         // A bucket keeps no epochs, so a node can begin a lease during its outage.
-        let is_void = call.operation == Operation::BeginEpoch && self.store.health().has_breaker();
+        let is_void = call.operation == Operation::BeginEpoch && self.store.kind().is_bucket();
         if is_void
             || !writes(call.operation)
             || (self.is_held_for(call.operation) && self.has_own_name().await?)

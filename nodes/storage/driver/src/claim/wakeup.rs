@@ -59,7 +59,7 @@ impl Wakeup {
 
     /// Wakes the addressee, after the file for it was written. A failure only delays it. A directory needs no wake-up.
     pub async fn send(store: &dyn Driver, addressee: Addressee) {
-        if store.name() == "filesystem" {
+        if store.kind().is_directory() {
             return;
         }
         if let Err(error) = store.put(vec![Put::flag(addressee.path())]).await {

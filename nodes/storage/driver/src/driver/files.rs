@@ -20,11 +20,32 @@ const REMOVED_AT_ONCE: usize = 16;
 /// Content in pieces, each at most a few hundred KiB.
 pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
 
+/// The kinds of stores, which differ in their costs and in their fences.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreKind {
+    Directory,
+    /// S3, Azure Blob Storage or Google Cloud Storage. Each request costs time and money.
+    Bucket,
+    Memory,
+}
+
+impl StoreKind {
+    pub fn is_directory(self) -> bool {
+        self == Self::Directory
+    }
+
+    pub fn is_bucket(self) -> bool {
+        self == Self::Bucket
+    }
+}
+
 /// Reads and writes files. The guarantees are those of [`Driver`](crate::Driver).
 #[async_trait]
 pub trait FileStore: Send + Sync + fmt::Debug {
     /// The name under which configurations know the driver.
     fn name(&self) -> &'static str;
+
+    fn kind(&self) -> StoreKind;
 
     /// Whether the store is failing as a whole. Only drivers for buckets report that.
     fn health(&self) -> StoreHealth {

@@ -4,6 +4,9 @@
 
 use crate::StorePath;
 
+/// The directory of all records.
+pub const ROOT: StorePath = StorePath::literal("/roadstead");
+
 // Servers and clusters
 
 /// The addresses of the nodes with a lease, for a node that reaches no member.
@@ -22,6 +25,8 @@ pub const LIVENESS_PROBES: StorePath = StorePath::literal("/roadstead/questions"
 pub const CLOCK: StorePath = StorePath::literal("/roadstead/clock");
 /// The id of the storage.
 pub const STORE_ID: StorePath = StorePath::literal("/roadstead/store");
+/// Its content while a restore fills the storage.
+pub const UNFINISHED_RESTORE: &str = "unfinished-restore";
 /// The id of the cluster that serves the storage.
 pub const CLUSTER_ID: StorePath = StorePath::literal("/roadstead/cluster");
 /// A flag while `roadstead cluster recover` runs: nodes without a quorum give up the claim.
@@ -45,6 +50,8 @@ pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
 /// The history of tags, by repository.
 pub const JOURNAL: StorePath = StorePath::literal("/roadstead/journal");
+/// The records of changes that have begun, until the history has them.
+pub const INTENTS: StorePath = StorePath::literal("/roadstead/intents");
 /// Flags of the changes whose first attempt may still reach the bucket.
 pub const REPETITIONS: StorePath = StorePath::literal("/roadstead/repetitions");
 /// Flags of the deletions that are running in the web UI.
@@ -110,8 +117,15 @@ pub const VERIFY_SCHEDULE: StorePath = StorePath::literal("/roadstead/verify/sch
 pub const VERIFY_RUN: StorePath = StorePath::literal("/roadstead/verify/run");
 /// The repositories in which the last search has found missing tags.
 pub const MISSING_TAGS: StorePath = StorePath::literal("/roadstead/verify/missing");
-/// When the backup from which this storage stems began and ended. The manual's scripts write it.
+
+// Backups
+
+/// When the backups from which this storage stems began and ended.
 pub const BACKUPS: StorePath = StorePath::literal("/roadstead/backups");
+/// In the target of backups: the links and records of each backup that it keeps.
+pub const SNAPSHOTS: StorePath = StorePath::literal("/roadstead/snapshots");
+/// Shows that `roadstead backup` has made this storage, and may remove its files.
+pub const BACKUP_MARK: StorePath = StorePath::literal("/roadstead/snapshots/mark");
 
 // Retention
 

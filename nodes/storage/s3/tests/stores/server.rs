@@ -1,6 +1,6 @@
 //! A bucket at `SeaweedFS` for one test.
 
-use roadstead_config::{S3Credentials, S3Settings};
+use roadstead_config::{S3Credentials, S3Settings, Secret};
 use roadstead_objects::ObjectDriver;
 pub(crate) use roadstead_tests::seaweed::{ADMIN, READER};
 use roadstead_tests::seaweed::{Seaweed as Server, bucket};
@@ -45,8 +45,8 @@ impl Seaweed {
 
 pub(crate) fn credentials((access, secret): (&str, &str)) -> S3Credentials {
     S3Credentials {
-        access_key: access.to_owned().into(),
-        secret_key: secret.to_owned().into(),
+        access_key: Secret::from(access.to_owned()).into(),
+        secret_key: Secret::from(secret.to_owned()).into(),
         session_token: None,
     }
 }

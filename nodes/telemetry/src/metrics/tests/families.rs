@@ -164,6 +164,13 @@ pub(super) const FAMILIES: &[(&str, &str, &str)] = &[
     ("roadstead_quota_limit_bytes", "gauge", "prefix"),
     ("roadstead_quota_refusals_total", "counter", "prefix"),
     ("roadstead_quota_used_bytes", "gauge", "prefix"),
+    ("roadstead_namespace_own_bytes", "gauge", "prefix"),
+    ("roadstead_namespace_shared_bytes", "gauge", "prefix"),
+    (
+        "roadstead_token_next_expiry_timestamp_seconds",
+        "gauge",
+        "kind",
+    ),
     ("roadstead_replication_backlog_images", "gauge", "peer"),
     (
         "roadstead_replication_copied_bytes_total",

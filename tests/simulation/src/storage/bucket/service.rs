@@ -166,9 +166,10 @@ fn respond(
 
 /// What a key belongs to, for the counts.
 fn subject_of(key: &str) -> &'static str {
-    const SUBJECTS: [(&str, &str); 6] = [
+    const SUBJECTS: [(&str, &str); 7] = [
         ("docker/registry/v2/blobs/", "blobs"),
         ("docker/", "repositories"),
+        ("roadstead/intents/", "history"),
         ("roadstead/journal/", "history"),
         ("roadstead/replication/notes/", "history"),
         ("roadstead/retention/pulls/0.", "pulls, appended"),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_http_server::body::Body;
+use roadstead_images::RegistryError;
 use roadstead_metadata_client::{
     ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseRenewer, LocalMetadata,
     LogLocation, Metadata as _, NodeDescription, NodeId,
@@ -23,7 +24,6 @@ use crate::backend::Backend;
 use crate::backend::gc_guard::GcGuard;
 use crate::backend::open::{BackendParts, BackendRole};
 use crate::content::Content;
-use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 
 const SOON: Duration = Duration::from_mins(1);

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use roadstead_images::RegistryError;
 use tokio::time::{Instant, timeout_at};
 
 use super::ParsedPush;
+use super::rules::References;
 use crate::backend::gc_guard::GcGuard;
-use crate::changes::Cause;
 use crate::client;
-use crate::error::RegistryError;
 use crate::manifests::Manifests;
 use crate::tags::moves::TagMoves;
 use crate::tags::repetitions::Repetition;
@@ -18,7 +18,7 @@ use crate::tags::repetitions::Repetition;
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 
 impl Manifests {
-    /// The repeated change that the push has to wait for. A mirror waits for none, since it fetches a lost image again.
+    /// The repeated change that the push has to wait for. Content that is fetched again after a loss waits for none.
     pub(super) async fn find_threat(
         &self,
         pushed: ParsedPush<'_>,
@@ -27,7 +27,7 @@ impl Manifests {
     ) -> Result<Option<Repetition>, RegistryError> {
         let repetitions = match found {
             Some(found) => found,
-            None if pushed.origin.cause == Cause::Mirror => Vec::new(),
+            None if pushed.rules.references == References::Fetched => Vec::new(),
             None => Box::pin(self.tags.find_repetitions(pushed.name)).await?,
         };
 

@@ -1,44 +1,32 @@
 //! The requests that a push sends to a bucket while it checks the manifest's references. Each saves a later round trip.
 
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all};
 use roadstead_cache::CacheKey;
+use roadstead_images::{RegistryError, SMALL};
 use roadstead_oci::Child;
 use roadstead_storage_driver::layout;
 
 use super::ParsedPush;
-use crate::error::RegistryError;
 use crate::manifests::Manifests;
 use crate::manifests::children::AT_ONCE;
-use crate::memory_budget::SMALL;
 use crate::tags::moves::TagMoves;
 
-/// The parts of a manifest that are durable before the push has written its link. In doubt, none.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct StoredParts {
-    pub(super) has_content: bool,
-    pub(super) has_link: bool,
-}
-
 impl Manifests {
-    /// Reads the tags that the push replaces, and finds out which parts of the manifest are stored.
+    /// Reads the tags that the push replaces. Returns whether the bytes of the manifest are durable.
     pub(super) async fn head_start(
         &self,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
-    ) -> Result<StoredParts, RegistryError> {
-        let (has_content, has_link, old_tags) = join3(
+    ) -> Result<bool, RegistryError> {
+        let (has_content, old_tags) = join(
             self.store_or_find_content(pushed),
-            self.find_link(pushed),
             self.tags.read_old(moves, pushed.name, pushed.tags),
         )
         .await;
 
         let has_content = has_content?;
         old_tags?;
-        Ok(StoredParts {
-            has_content,
-            has_link,
-        })
+        Ok(has_content)
     }
 
     /// Returns whether the bucket has the manifest's bytes afterwards.
@@ -82,18 +70,5 @@ impl Manifests {
             self.backend.caches.lookups.describe(&key).await
         });
         join_all(lookups).await.iter().all(Option::is_some)
-    }
-
-    /// Whether the repository has the manifest already. Asks only if the answer could let a tag move sooner.
-    async fn find_link(&self, pushed: ParsedPush<'_>) -> bool {
-        // The time of the link decides whether a forgotten image has an undo period again. So with undo, a push always
-        // renews the link before it writes a tag.
-        if pushed.tags.is_empty() || self.tags.undo_period(pushed.name).is_some() {
-            return false;
-        }
-
-        let link = layout::revision_link(pushed.name, pushed.digest);
-        let linked = self.backend.read_settled_link(&link).await;
-        linked.is_ok_and(|linked| linked.as_ref() == Some(pushed.digest))
     }
 }

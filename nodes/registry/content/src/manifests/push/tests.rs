@@ -16,6 +16,7 @@ use roadstead_storage_driver::{
 use roadstead_util::system_clock;
 
 use super::*;
+use crate::Cause;
 use crate::content::Content;
 
 impl Manifests {
@@ -23,7 +24,8 @@ impl Manifests {
         &self,
         push: ManifestPush<'_>,
     ) -> Result<PushedManifest, RegistryError> {
-        self.push_from(push, &Origin::of(Cause::Push), None).await
+        self.push_from(push, &Origin::of(Cause::Push), PushRules::default())
+            .await
     }
 }
 

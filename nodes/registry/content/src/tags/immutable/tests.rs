@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use roadstead_config::{Config, ImmutableRule};
+use roadstead_journal::Cause;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::Reference;
 use roadstead_storage_driver::{Driver, FileStore as _, MemoryDriver, Put, layout};
@@ -13,7 +14,7 @@ use roadstead_util::system_clock;
 
 use super::*;
 use crate::backend::links::link_to;
-use crate::changes::{Cause, Origin};
+use crate::changes::Origin;
 use crate::content::Content;
 use crate::manifests::push::{ManifestPush, PushedManifest};
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, Config, GcSettings, MirrorCredentials, MirrorSettings};
-use roadstead_content::{Cause, Content, ManifestPush, Origin};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, PushRules};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp};
-use roadstead_mirror::{Evictor, Mirrors, Upstreams, evicted_data};
+use roadstead_mirror::{Evictor, FETCHED_MANIFEST, Mirrors, Upstreams, evicted_data};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, layout};
 use roadstead_util::{Clock, system_clock};
@@ -186,13 +186,16 @@ impl TestMirror {
         let manifests = &self.registry.manifests;
         let pushed = if repository == APP {
             manifests
-                .push_from(push, &Origin::of(Cause::Push), None)
+                .push_from(push, &Origin::of(Cause::Push), PushRules::default())
                 .await
                 .unwrap()
         } else {
-            let moves = self.registry.tags.begin_moves(push.name, &[]);
             manifests
-                .push_from(push, &Origin::of(Cause::Mirror), Some(moves))
+                .push_from(
+                    push,
+                    &Origin::of(Cause::Mirror).best_effort(),
+                    FETCHED_MANIFEST,
+                )
                 .await
                 .unwrap()
         };

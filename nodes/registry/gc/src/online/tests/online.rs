@@ -7,8 +7,8 @@ use bytes::Bytes;
 use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::{Config, GcSettings};
 use roadstead_content::{
-    Backend, BackendParts, BackendRole, Cause, Content, ManifestPush, Origin, RegistryError,
-    blob_objects,
+    Backend, BackendParts, BackendRole, Cause, Content, ManifestPush, Origin, PushRules,
+    RegistryError, blob_objects,
 };
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
@@ -183,7 +183,7 @@ impl TestRegistry {
         };
         self.registry
             .manifests
-            .push_from(push, &Origin::of(Cause::Push), None)
+            .push_from(push, &Origin::of(Cause::Push), PushRules::default())
             .await
             .map(|_pushed| ())
     }

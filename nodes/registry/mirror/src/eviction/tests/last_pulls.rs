@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_content::PullRecorder;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_pulls::PullRecorder;
 use roadstead_repository::{ManifestKey, PullFormat};
 use roadstead_storage_driver::layout::own::MIRROR_USES;
 use roadstead_storage_driver::{Driver, MemoryDriver, Put, StorePath};

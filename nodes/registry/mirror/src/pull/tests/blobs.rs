@@ -173,7 +173,7 @@ async fn a_download_goes_on_without_its_client_for_some_time() {
 #[tokio::test(start_paused = true)]
 async fn a_read_only_registry_passes_verified_blobs_on() {
     let (mirror, content) = (TestMirror::proxy().await, content(3 * MIB));
-    mirror.registry.backend.set_read_only(true);
+    mirror.registry.backend.storage.set_read_only(true);
     let digest = mirror.upstream.add("a/b", content.clone());
     mirror.upstream.break_next_at(MIB);
     let mut client = mirror.blob("a/b", &digest).await.unwrap();
@@ -190,7 +190,7 @@ async fn a_read_only_registry_passes_verified_blobs_on() {
 #[tokio::test]
 async fn clients_share_a_download_that_is_not_stored() {
     let (mirror, content) = (TestMirror::proxy().await, content(3 * MIB));
-    mirror.registry.backend.set_read_only(true);
+    mirror.registry.backend.storage.set_read_only(true);
     let digest = mirror.upstream.add("a/b", content.clone());
     let mut stalled = mirror.blob("a/b", &digest).await.unwrap();
     for _ in 0..5 {
@@ -205,7 +205,7 @@ async fn clients_share_a_download_that_is_not_stored() {
 #[tokio::test]
 async fn wrong_bytes_that_are_not_stored_fail_all_their_clients_and_no_later_one() {
     let (mirror, content) = (TestMirror::proxy().await, content(MIB));
-    mirror.registry.backend.set_read_only(true);
+    mirror.registry.backend.storage.set_read_only(true);
     let digest = mirror.upstream.add("a/b", content.clone());
     mirror.upstream.send_wrong_bytes(true);
     let mut first = mirror.blob("a/b", &digest).await.unwrap();

@@ -126,7 +126,7 @@ async fn stored_manifests_belong_to_their_repositories() {
 #[tokio::test]
 async fn a_read_only_registry_passes_manifests_on() {
     let mirror = TestMirror::proxy().await;
-    mirror.registry.backend.set_read_only(true);
+    mirror.registry.backend.storage.set_read_only(true);
     let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
     mirror.manifest("a/b", "v1").await.unwrap();
     assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);

@@ -1,9 +1,9 @@
+use roadstead_commands::{ImageName, ImageOutcome, ImageResult, MirrorCommand, MirrorReply};
 use roadstead_oci::Algorithm;
 
 use super::*;
-use crate::admin::{ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply};
+use crate::admin::MirrorAdmin;
 use crate::eviction::evicted_data;
-use crate::image_name::ImageName;
 
 const HUB: &str = "mirrors: {hub: {remoteurl: 'https://upstream.example', freshness: 1h}}";
 

@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use roadstead_content::{Chunk, Missing, RegistryError, UploadSession};
+use roadstead_content::{Chunk, RegistryError, UploadSession};
+use roadstead_images::Missing;
 use roadstead_metadata_client::SessionStatus;
 use tokio::time::{Instant, sleep};
 

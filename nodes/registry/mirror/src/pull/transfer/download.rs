@@ -218,7 +218,7 @@ impl Download {
         self.progress.lock().upload = Some(upload.clone());
         // No other node follows, and clients can read the file while it grows. One segment becomes the blob without a copy.
         let is_alone = !self.shared().claims.are_needed() && !self.repository.source.is_resumed();
-        if is_alone && self.repository.store().name() == "filesystem" {
+        if is_alone && self.repository.store().kind().is_directory() {
             let source = SegmentSource::new(blob, offset);
             return tokio::select! {
                 step = Box::pin(self.complete(source, upload)) => step,

@@ -1,5 +1,6 @@
 //! The fields that later releases have added to the records and the feed.
 
+use roadstead_commands::Request;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -48,7 +49,7 @@ async fn a_pending_removal_names_the_platforms_of_an_index_that_is_collected() {
     }
     let changes: Vec<_> =
         serde_json::from_str(&golden.replace(&"a".repeat(64), index.hex())).unwrap();
-    roadstead_content::Journal::save(&*store, &changes)
+    roadstead_journal::Journal::save(&*store, &changes)
         .await
         .unwrap();
     Box::pin(writer.record_pending()).await.unwrap();

@@ -1,7 +1,9 @@
 //! `roadstead restore` for a tag whose present image is complete, but has lost signatures or other attachments.
 
 use roadstead_admin::RetentionReply;
-use roadstead_content::{Cause, History, ImageRestorer, RegistryError, short_digest};
+use roadstead_content::{Cause, ImageRestorer, RegistryError};
+use roadstead_images::short_digest;
+use roadstead_journal::History;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
 
@@ -70,7 +72,9 @@ impl Retention {
         let moved = last_move.map_or_default(|entry| entry.at);
         let image = Loss::new(None, &present, moved);
 
-        let mut deleted = self.attachments(&image, &recorded.losses).await?;
+        let mut deleted = self
+            .attachments(restorer.name, &image, &recorded.losses)
+            .await?;
         deleted.retain(|loss| loss.deleter.is_some() && !forgotten.contains(&loss.digest));
 
         let reader = &self.content.manifests.reader;

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use roadstead_content::{Cause, History, JournalEntry, RegistryError, journal_time, short_digest};
+use roadstead_content::{Cause, RegistryError};
+use roadstead_images::short_digest;
+use roadstead_journal::{History, JournalEntry};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::{PushTime, TaggedImage};
@@ -111,7 +113,7 @@ impl Retention {
         let written = self.store().modified(&link).await?;
 
         let mut images = [TaggedImage::new(tag.tag.clone(), present.clone(), written)];
-        let time = (journal_time(), Duration::ZERO);
+        let time = (self.content.backend.journal.now(), Duration::ZERO);
         apply_restorations(self.store(), name, &mut images, time).await?;
         Ok(images[0].time != PushTime::OfFile)
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_admin::RestoreSelection;
 use roadstead_api::Api;
-use roadstead_content::{Cause, Origin, RegistryError, journal_time};
+use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_retention::RunningDeletion;
@@ -72,7 +72,8 @@ impl Deletion {
 
         let removed = self.remove_until_stopped(&announced).await;
         if announced.end().await? {
-            let own_removals = RestoreSelection::WebDeletion(self.began..=journal_time());
+            let now = self.api.registry.content.backend.journal.now();
+            let own_removals = RestoreSelection::WebDeletion(self.began..=now);
             let restored = self.restoration.run(&own_removals).await;
             self.restoration.report_late(restored);
         }
