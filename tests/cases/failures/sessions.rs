@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use roadstead_tests::{Client, wait_until};
+use roadstead_tests::{Client, poll, wait_until};
 
 use super::fleet::{DEADLINE, EntryPoint, Fleet, NODES, Store};
 use super::rng::Rng;
@@ -158,36 +158,34 @@ fn every_blob_matches_its_digest(root: &Path) {
 
 /// Orphaned upload data is removed once it is too old to be continued.
 fn orphaned_data_is_removed(fleet: &mut Fleet) {
-    let left = |dir: &str| -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(fleet.root().join("roadstead").join(dir));
-        let entries = entries.expect("a directory");
-        entries
+    let own = fleet.root().join("roadstead");
+    let left = || -> Vec<PathBuf> {
+        ["uploads", "tmp"]
+            .iter()
+            .flat_map(|name| std::fs::read_dir(own.join(name)).expect("a directory"))
             .map(|entry| entry.expect("an entry").path())
             .collect()
     };
-    let all = || [left("uploads"), left("tmp")].concat();
-    super::report(&format!("{} files of killed nodes are left", all().len()));
-    let long_ago = SystemTime::UNIX_EPOCH;
-    for path in all() {
-        // Some files are removed without a purge.
-        if let Ok(file) = std::fs::File::options().write(true).open(&path) {
-            file.set_modified(long_ago).expect("a time");
-        }
+
+    // Before the files are aged: a kill during a write in the background leaves a new one, which stays for a day.
+    for node in &mut fleet.nodes {
+        node.kill();
     }
+    super::report(&format!("{} files of killed nodes are left", left().len()));
+    for path in left() {
+        let file = std::fs::File::open(&path).expect("a file or a directory");
+        file.set_modified(SystemTime::UNIX_EPOCH).expect("a time");
+    }
+
     // One node removes the files of all.
     for n in 0..NODES {
-        fleet.nodes[n].kill();
         fleet.purges_often(n);
         fleet.nodes[n].start();
     }
     // Uploads acknowledged by a node that was killed before it recorded their end.
     let open = || fleet.status()?["group"]["open_uploads"].as_u64();
     wait_until("no upload is left open", DEADLINE, || open() == Some(0));
-    wait_until("orphaned upload data is gone", DEADLINE, || {
-        let fleet = &*fleet;
-        let dir = |name: &str| fleet.root().join("roadstead").join(name);
-        ["uploads", "tmp"].iter().all(|name| {
-            std::fs::read_dir(dir(name)).is_ok_and(|mut entries| entries.next().is_none())
-        })
-    });
+
+    let gone = poll(DEADLINE, || left().is_empty().then_some(()));
+    assert!(gone.is_some(), "orphaned files stay: {:?}", left());
 }
