@@ -181,6 +181,35 @@ fn kept_backups_share_their_layers_until_the_last_one_goes() {
 }
 
 #[test]
+fn a_collection_in_the_target_takes_no_layer_of_an_earlier_backup() {
+    roadstead_tests::shorten_protocol_times();
+    let [first, second] = [1, 2].map(|seed| Image::new(seed).build());
+    let registry = with_image("app", "latest", &first);
+    let served = EmptyStorage::new();
+    let target = &served.root();
+    backup(&registry.config(), target)
+        .args(["--keep", "2"])
+        .ok();
+    registry.repository("app").push("latest", &second);
+    collect(&registry);
+    back_up(&registry, target);
+
+    let collection = |config: &Path| command().args(["garbage-collect", "--now"]).arg(config);
+    assert_refused(collection(&served.config), "this storage holds backups");
+    let running = Registry::roadstead(Options::default().root(target.clone()));
+    assert_refused(collection(&running.config()), "this storage holds backups");
+
+    let earlier = EmptyStorage::new();
+    earlier.restore(target).args(["--number", "1"]).ok();
+    collection(&earlier.config).ok();
+    earlier.assert_serves("app", "latest", &first);
+
+    fs::remove_dir_all(target.join("roadstead/snapshots")).unwrap();
+    collect(&running);
+    assert!(!has_any(target, first.blobs()));
+}
+
+#[test]
 fn a_backup_writes_only_to_a_place_of_its_own() {
     let image = Image::new(1).build();
     let registry = with_image("app", "v1", &image);

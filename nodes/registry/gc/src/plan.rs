@@ -18,7 +18,8 @@ use roadstead_repository::{
     HoldRecords, ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
     keep_moved_since, restorable_indexes,
 };
-use roadstead_storage_driver::{Driver, Intercepted, StorePath, layout};
+use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::{Driver, Intercepted, StorePath};
 
 use crate::extent::{MarkExtent, ObjectFilter, object_key};
 use incomplete::FoundParts;
@@ -134,6 +135,11 @@ impl RemovalPlan {
         depth: Depth,
         extent: MarkExtent<'_>,
     ) -> Result<Self, CollectError> {
+        // A backup holds the storage's lock or claim, as a collection does, and marks a target only while that is empty.
+        if store.stat_optional(&own::BACKUP_MARK).await?.is_some() {
+            return Err(CollectRefusal::BackupTarget.at(&own::SNAPSHOTS));
+        }
+
         match Box::pin(Self::read(store, inventory, policy, depth, extent)).await {
             // SeaweedFS lists a directory for a while after its last object has gone. The empty listing may also be wrong,
             // so it is believed only if there is no blob to lose.

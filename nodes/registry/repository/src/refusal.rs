@@ -74,6 +74,9 @@ pub enum CollectRefusal {
     /// A file with pull times that this version cannot read.
     #[display("not a file with pull times")]
     DamagedPullTimes,
+    /// The target of `roadstead backup`. Its tags do not lead to the images of earlier backups.
+    #[display("this storage holds backups, which need more layers than its tags show")]
+    BackupTarget,
 }
 
 impl CollectRefusal {
@@ -132,6 +135,9 @@ impl CollectRefusal {
             Self::MissingLayer(_) => "Push an image with this layer again",
             Self::DamagedPullTimes => {
                 "Use the newest version that has served the storage, or remove the file's directory and mark the images in use again"
+            }
+            Self::BackupTarget => {
+                "To free space, back up with a lower --keep. To give up these backups and use the storage only for a registry, remove this directory"
             }
             Self::DamagedList => {
                 "Use the newest version that has served the storage, or remove the file: its tags cannot be restored then"
