@@ -1,38 +1,34 @@
 //! From the storage to a layout. It only reads, as a pull does, so a registry may serve the storage meanwhile.
 
+mod earlier;
 mod read_ahead;
+mod store_source;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use futures::future::try_join_all;
-use parking_lot::Mutex;
 use roadstead_commands::ImageStatus;
 use roadstead_content::{Content, RegistryError};
-use roadstead_images::{RepositoryFilter, RepositoryNames};
+use roadstead_images::RepositoryNames;
 use roadstead_journal::History;
-use roadstead_oci::{Descriptor, Digest, Manifest, Name, References, Shape, Tag};
-use roadstead_repository::{read_revisions, read_tags};
+use roadstead_oci::{Descriptor, Digest, Manifest, Name, Shape, Tag};
 use roadstead_storage_driver::{BlobCopier, StoreError};
 use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 use crate::error::{ArchiveError, refusal, refuse};
-use crate::image::{Image, ManifestSource, PartKind, READ_TOGETHER, Repository, Root, parts_of};
-use crate::import::names::EntryName;
+use crate::image::{Image, ManifestSource as _, PartKind, READ_TOGETHER, Repository, Root};
+use crate::layout::Layout;
 use crate::layout::docker::SavedImage;
 use crate::layout::index::NewIndex;
 use crate::layout::writer::LayoutWriter;
-use crate::layout::{Layout, LayoutSource, needs_all_platforms};
-use crate::partial_platforms::partial_manifests;
 use crate::report::{Observer, Tracker};
 use crate::selection::Selection;
-use read_ahead::{OpenBlob, ReadAhead, RecentManifests, open_blob};
-
-/// Manifests that are read at a time, in the search for referrers.
-const AT_ONCE: usize = 16;
+use earlier::Earlier;
+use read_ahead::{OpenBlob, ReadAhead, open_blob};
+use store_source::StoreSource;
 
 #[derive(Debug)]
 pub struct ExportOptions {
@@ -57,14 +53,7 @@ pub async fn export(
     push_time: &PushTimes,
     observer: &mut dyn Observer,
 ) -> Result<(), ArchiveError> {
-    let source = StoreSource {
-        content,
-        options,
-        push_time,
-        absent: Mutex::default(),
-        partial: Mutex::default(),
-        recent: RecentManifests::default(),
-    };
+    let source = StoreSource::new(content, options, push_time);
     let (mut planned, mut sizes) = (Vec::new(), HashMap::new());
     let (mut names, earlier) = (
         RepositoryNames::new(None, ""),
@@ -128,239 +117,6 @@ struct RepositoryPlan {
     roots: Vec<Root>,
     /// The blobs that an earlier export has.
     omitted: HashSet<Digest>,
-}
-
-/// The images of earlier exports.
-struct Earlier<'a> {
-    content: &'a Content,
-    /// By repository. Other tools name none: their images count for each.
-    images: HashMap<Option<Name>, Vec<(&'a Layout, &'a Digest)>>,
-}
-
-impl<'a> Earlier<'a> {
-    fn new(content: &'a Content, layouts: &'a [Layout]) -> Self {
-        let mut images: HashMap<_, Vec<_>> = HashMap::new();
-        for layout in layouts {
-            for entry in &layout.entries {
-                let names = entry.annotations.as_ref();
-                let name = names.and_then(|it| EntryName::of(it, false).ok()?.repository);
-                images
-                    .entry(name)
-                    .or_default()
-                    .push((layout, &entry.digest));
-            }
-        }
-        Self { content, images }
-    }
-
-    /// Their blobs in one repository, including those that they left out themselves: an import takes an omitted blob from
-    /// no other. An image that cannot be read adds none, so its blobs are exported again.
-    async fn blobs(&self, name: &Name) -> Result<HashSet<Digest>, ArchiveError> {
-        let (content, mut blobs) = (self.content, HashSet::new());
-        for key in [Some(name.clone()), None] {
-            for &(layout, digest) in self.images.get(&key).into_iter().flatten() {
-                let source = EarlierSource {
-                    source: LayoutSource { layout, content },
-                    has_manifests: matches!(layout.blob(digest), Ok(Some(_))),
-                };
-                let parts = refusal(Box::pin(parts_of(&source, name, digest)).await)?;
-                let parts = parts.into_iter().flatten();
-                blobs.extend(
-                    parts
-                        .filter(|it| it.kind == PartKind::Blob)
-                        .map(|it| it.digest),
-                );
-            }
-        }
-        Ok(blobs)
-    }
-}
-
-/// The manifests that an earlier export had. Only for a copy of its index does the registry supply them.
-struct EarlierSource<'a> {
-    source: LayoutSource<'a>,
-    has_manifests: bool,
-}
-
-impl ManifestSource for EarlierSource<'_> {
-    async fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<Bytes>, ArchiveError> {
-        let layout = self.source.layout;
-        if layout.absent.as_ref().is_some_and(|it| it.contains(digest))
-            || (self.has_manifests && layout.blob(digest)?.is_none())
-        {
-            return Ok(None);
-        }
-        self.source.manifest(name, digest).await
-    }
-
-    fn missing(&self, _: &Name, _: &Digest, _is_platform: bool) -> Option<String> {
-        None
-    }
-}
-
-struct StoreSource<'a> {
-    content: &'a Content,
-    options: &'a ExportOptions,
-    push_time: &'a PushTimes,
-    /// The platforms that the registry lacks.
-    absent: Mutex<BTreeSet<Digest>>,
-    /// Manifests that count as absent, since a mirror has only parts of their platforms.
-    partial: Mutex<HashMap<Name, HashSet<Digest>>>,
-    recent: RecentManifests,
-}
-
-impl StoreSource<'_> {
-    /// The oldest tag comes first, so that an import keeps their order for retention.
-    async fn repository(&self, name: Name) -> Result<Repository, ArchiveError> {
-        let (store, selection) = (&*self.content.backend.store, &self.options.selection);
-        let history = self.content.backend.journal.push_times(&name, None).await;
-        let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
-            let (tag, digest, time) = it.valid()?;
-            Some((
-                (self.push_time)(&history, (&tag, &digest), time),
-                tag,
-                digest,
-            ))
-        });
-        let mut tags: Vec<_> = tags.collect();
-        tags.sort_unstable();
-        let mut repository = Repository::new(name.clone());
-        for (_, tag, digest) in tags {
-            let is_selected = selection.select(Some(&name), Some(&tag), &digest);
-            let tag = Some(tag);
-            repository.add(Root { tag, digest }, is_selected);
-        }
-        for digest in selection.digests(&name) {
-            if refusal(self.manifest(&name, digest).await)? != Ok(None) {
-                repository.add(
-                    Root::untagged(digest.clone()),
-                    selection.select(Some(&name), None, digest),
-                );
-            }
-        }
-        if !repository.selected.is_empty() || self.options.untagged {
-            Box::pin(self.add_untagged(&mut repository)).await?;
-        }
-        if self.content.backend.is_mirrored(&name) {
-            let partial = Box::pin(partial_manifests(self.content, &repository)).await;
-            self.partial.lock().insert(name, partial);
-        }
-        Ok(repository)
-    }
-
-    fn is_partial(&self, name: &Name, manifest: &Digest) -> bool {
-        let partial = self.partial.lock();
-        partial
-            .get(name)
-            .is_some_and(|manifests| manifests.contains(manifest))
-    }
-
-    /// Adds the referrers of all that the selected tags lead to, or else all manifests.
-    async fn add_untagged(&self, repository: &mut Repository) -> Result<(), RegistryError> {
-        let (name, reader) = (repository.name.clone(), &self.content.manifests.reader);
-        let manifests = read_revisions(&*self.content.backend.store, &name).await?;
-        let manifests: BTreeSet<Digest> = manifests.into_iter().map(|it| it.0).collect();
-        let is_linked = |it: &Digest| manifests.contains(it);
-        let (mut next, mut index, mut seen) = (Vec::new(), None, HashSet::new());
-        if self.options.untagged {
-            next.extend(manifests.iter().cloned());
-        } else {
-            next.extend(repository.selected.iter().map(|it| it.digest.clone()));
-            index = self.content.referrers.index_of(&name).await?;
-        }
-        while !next.is_empty() {
-            next.retain(|it| seen.insert(it.clone()));
-            for some in std::mem::take(&mut next).chunks(AT_ONCE) {
-                let read = try_join_all(some.iter().map(|it| reader.references(it))).await?;
-                for (digest, read) in some.iter().zip(read) {
-                    let read = read.unwrap_or_default();
-                    next.extend(index.iter().flat_map(|it| it.referrers(digest, None)));
-                    next.extend(repository.attached_to(digest).map(|it| it.digest.clone()));
-                    // An index may list layers, which must not be read as manifests.
-                    next.extend(read.manifests.iter().filter(|it| is_linked(it)).cloned());
-                    if !is_linked(digest) {
-                        continue;
-                    }
-                    if Box::pin(self.lists_deleted_referrer(&read, &is_linked)).await? {
-                        repository
-                            .replace_list(digest, read.manifests.into_iter().filter(is_linked));
-                        continue;
-                    }
-                    repository.add_referrer(digest, read.subjects);
-                    if self.options.untagged
-                        && self.options.selection.select(Some(&name), None, digest)
-                    {
-                        repository.add(Root::untagged(digest.clone()), true);
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// No registry accepts such a list, so the other referrers in it travel without it.
-    async fn lists_deleted_referrer(
-        &self,
-        index: &References,
-        is_linked: &impl Fn(&Digest) -> bool,
-    ) -> Result<bool, RegistryError> {
-        if !index.subjects.is_empty() || index.manifests.iter().all(is_linked) {
-            return Ok(false);
-        }
-        for entry in &index.manifests {
-            let entry = self.content.manifests.reader.references(entry).await?;
-            if entry.is_none_or(|it| it.subjects.is_empty()) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn lacks(&self, name: &Name, what: &str) -> String {
-        let remedy = if self.content.backend.is_mirrored(name) {
-            "fetch the image with roadstead mirror prefetch"
-        } else {
-            "unless the image was just deleted, run roadstead verify --content, and push the image again"
-        };
-        format!("{what} is missing or damaged in the registry; {remedy}")
-    }
-}
-
-/// A mirror has only the parts that clients have pulled: it is exported only if a pattern names it.
-impl RepositoryFilter for StoreSource<'_> {
-    fn has(&self, name: &Name) -> bool {
-        let (backend, selection) = (&self.content.backend, &self.options.selection);
-        let is_mirror = backend.config.proxy.is_none() && backend.is_mirrored(name);
-        selection.has_repository(name) && !(is_mirror && selection.is_default)
-    }
-
-    fn may_have(&self, beginning: &str) -> bool {
-        self.options.selection.may_have(beginning)
-    }
-}
-
-impl ManifestSource for StoreSource<'_> {
-    async fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<Bytes>, ArchiveError> {
-        if self.is_partial(name, digest) {
-            return Ok(None);
-        }
-        self.recent.read(self.content, name, digest).await
-    }
-
-    fn missing(&self, name: &Name, digest: &Digest, is_platform: bool) -> Option<String> {
-        let part = if self.is_partial(name, digest) {
-            format!("a manifest, a layer or the attestation of {digest}")
-        } else {
-            format!("manifest {digest}")
-        };
-        let lacks = self.lacks(name, &part);
-        if !is_platform {
-            return Some(lacks);
-        }
-        self.absent.lock().insert(digest.clone());
-        (needs_all_platforms(self.content) && !self.options.partial)
-            .then(|| format!("{lacks}, or export the index without this platform with --partial"))
-    }
 }
 
 struct Export<'a, 'o> {

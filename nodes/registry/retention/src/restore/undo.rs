@@ -2,28 +2,27 @@
 
 mod lost_attachments;
 mod previous;
+mod selection;
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 
 use futures::FutureExt as _;
-use futures::future::try_join_all;
 use roadstead_admin::{RestoreSelection as Selection, RetentionReply};
 use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
 use roadstead_images::short_digest;
 use roadstead_journal::History;
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Name, Tag};
 use roadstead_repository::HoldRecords;
 use roadstead_storage_driver::layout;
-use roadstead_tag_rules::subject_of;
-use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, REQUESTS_AT_ONCE, run_side_by_side};
+use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, run_side_by_side};
 use tokio::time::Instant;
 
-use super::losses::{self, Loss, first_of_each, tags_of, with_or_after};
+use super::losses::{self, Loss};
+use crate::Retention;
 use crate::run::RetentionOutput;
-use crate::{AT_ONCE, Retention};
-use previous::{REPEATED, TagHistory, is_by_restoration, repetition_notice};
+use previous::{REPEATED, repetition_notice};
 
 pub(super) const NO_MATCH: RegistryError = RegistryError::Unsupported(
     "the history has nothing to undo for this request; `roadstead history` lists the changes",
@@ -317,177 +316,6 @@ impl Retention {
             losses,
             former,
         })
-    }
-
-    /// The losses that the selection asks to undo.
-    async fn select(
-        &self,
-        restorer: &ImageRestorer<'_>,
-        selection: &Selection,
-        recorded: &RecordedLosses,
-        tag_history: Option<&TagHistory<'_>>,
-    ) -> Result<Vec<Loss>, RegistryError> {
-        let RecordedLosses {
-            history, losses, ..
-        } = recorded;
-        let now = self.content.backend.journal.now();
-        let last_loss_of = |digest: &Digest| {
-            let of_digest = losses.iter().filter(|loss| loss.digest == *digest);
-            // If a manifest and its tags were lost at the same time, the manifest's loss counts as the last.
-            let last = of_digest
-                .max_by_key(|loss| (loss.at, loss.tag.is_none()))
-                .cloned();
-            last.unwrap_or_else(|| Loss::new(None, digest, now))
-        };
-
-        let selected = match selection {
-            Selection::Tag(tag, Some(digest)) => {
-                let mut image = last_loss_of(digest);
-                image.tag = Some(tag.clone());
-                return Ok(vec![image]);
-            }
-            Selection::Tag(_, None) => {
-                let previous = tag_history.and_then(|tag| tag.previous_image(losses));
-                return Ok(Vec::from_iter(previous));
-            }
-            Selection::Digest(digest) => {
-                let last = last_loss_of(digest);
-                let mut tags = tags_of(losses, &last);
-                for lost in Box::pin(self.missing_tags_of(restorer.name, digest)).await? {
-                    if tags.iter().all(|known| known.tag != lost.tag) {
-                        tags.push(lost);
-                    }
-                }
-
-                let manifest = Loss { tag: None, ..last };
-                [tags, vec![manifest]].concat()
-            }
-            Selection::Since(age) => {
-                // When the command is repeated, the period may have left the mistake behind, but not its restoration.
-                let recent = losses.iter().filter(|loss| loss.at >= now.minus(*age));
-                first_of_each(&mut recent.filter(|loss| !is_by_restoration(history, loss)))
-            }
-            Selection::SinceTime(time) => {
-                first_of_each(&mut losses.iter().filter(|loss| loss.at >= *time))
-            }
-            Selection::Deletions(times) => {
-                // Newest first, so that a tag that was pushed again between two deletions gets its later image.
-                let deleted = losses.iter().rev().filter(|loss| loss.deleter.is_some());
-                first_of_each(&mut deleted.filter(|loss| times.contains(&loss.at)))
-            }
-            Selection::WebDeletion(times) => {
-                let deleter = Some((Cause::WebDeletion, restorer.origin.actor.user.name.clone()));
-                let by_this_user = losses.iter().filter(|loss| loss.deleter == deleter);
-                first_of_each(&mut by_this_user.filter(|loss| times.contains(&loss.at)))
-            }
-        };
-        self.still_lost(restorer, selected).await
-    }
-
-    /// The tags of an image that are gone without an entry, as after an interrupted deletion.
-    async fn missing_tags_of(
-        &self,
-        name: &Name,
-        image: &Digest,
-    ) -> Result<Vec<Loss>, RegistryError> {
-        let reader = self.content.image_reader();
-        let journals = reader.journals().await?;
-        let missing = journals.missing_tags(self.store(), name).await?;
-
-        let of_image = missing.into_iter().filter(|lost| lost.digest == *image);
-        let losses = of_image
-            .map(|lost| Loss::new(Some(lost.tag), image, self.content.backend.journal.now()));
-        Ok(losses.collect())
-    }
-
-    /// Leaves out the tags that already have their image or must not be overwritten, and the untagged manifests that are
-    /// restored anyway as a part of another selected image.
-    async fn still_lost(
-        &self,
-        restorer: &ImageRestorer<'_>,
-        selected: Vec<Loss>,
-    ) -> Result<Vec<Loss>, RegistryError> {
-        let read_if_lost = |loss: Loss| async move {
-            if let Some(tag) = &loss.tag
-                && let Some(present) = self.content.backend.read_tag(restorer.name, tag).await?
-                && (present == loss.digest || !restorer.overwrites)
-            {
-                return Ok::<_, RegistryError>(None);
-            }
-
-            let tree = self.content.manifests.reader.tree(&loss.digest).await?;
-            Ok(Some((loss, tree)))
-        };
-
-        let mut lost = Vec::new();
-        let mut parts = HashSet::new();
-        for batch in selected.chunks(AT_ONCE) {
-            let found = try_join_all(batch.iter().cloned().map(read_if_lost)).await?;
-            for (loss, tree) in found.into_iter().flatten() {
-                // A tree begins with its root. A tag brings the root back, but an untagged manifest is no part of itself.
-                if loss.tag.is_some() {
-                    parts.extend(tree);
-                } else {
-                    parts.extend(tree.into_iter().skip(1));
-                }
-                lost.push(loss);
-            }
-        }
-
-        lost.retain(|loss| loss.tag.is_some() || !parts.contains(&loss.digest));
-        Ok(lost)
-    }
-
-    /// The lost referrers and cosign tags that are attached to an image, to its platforms, or to another such attachment.
-    async fn attachments(
-        &self,
-        name: &Name,
-        image: &Loss,
-        losses: &[Loss],
-    ) -> Result<Vec<Loss>, RegistryError> {
-        struct Candidate {
-            loss: Loss,
-            /// The manifests that it is attached to, by the name of its tag or by its `subject`.
-            subjects: Vec<Digest>,
-        }
-
-        let reader = &self.content.manifests.reader;
-        let later = Vec::from_iter(with_or_after(losses, image));
-
-        // After a large clean-up, the index of referrers saves reading each manifest. For a few, its search would cost more.
-        let mut index = None;
-        if later.len() > REQUESTS_AT_ONCE {
-            index = self.content.referrers.index_of(name).await?;
-        }
-
-        let index = index.as_deref();
-        let reads = later.into_iter().map(|loss| async move {
-            let references = match index.and_then(|index| index.references(&loss.digest)) {
-                Some(known) => known,
-                None => reader.references(&loss.digest).await?.unwrap_or_default(),
-            };
-            let mut subjects = Vec::from_iter(loss.tag.as_ref().and_then(subject_of));
-            subjects.extend(references.subjects);
-            Ok::<_, RegistryError>(Candidate { loss, subjects })
-        });
-        let mut candidates = run_side_by_side(REQUESTS_AT_ONCE, reads).boxed().await?;
-
-        let mut pending = vec![image.digest.clone()];
-        let mut found = Vec::new();
-        while let Some(digest) = pending.pop() {
-            let tree = reader.tree(&digest).await?;
-            let attached = candidates.extract_if(.., |candidate| {
-                candidate
-                    .subjects
-                    .iter()
-                    .any(|subject| tree.contains(subject))
-            });
-            for Candidate { loss, .. } in attached {
-                pending.push(loss.digest.clone());
-                found.push(loss);
-            }
-        }
-        Ok(found)
     }
 
     /// Sets the push time of each image. An image from before the journal gets the modification time of its manifest's file.
