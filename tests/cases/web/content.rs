@@ -114,9 +114,9 @@ fn a_large_registry_is_shown_level_by_level() {
         &first,
         &[
             "/ui/a/\"",
-            "25+ repositories",
+            "10+ repositories",
             "/ui/b/\"",
-            "25+",
+            "10+",
             "/ui/single-097\"",
             "rel=\"next\"",
         ],

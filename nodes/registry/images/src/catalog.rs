@@ -24,8 +24,8 @@ const MANIFESTS: &str = "_manifests";
 /// Directories that are read together, ahead of their order.
 const AHEAD: usize = 64;
 
-/// Entries that are read of each directory. A repository has three, besides the repositories below it.
-const FEW: usize = 16;
+/// Entries that are read of each directory. A repository has three. A namespace with more needs a listing of its own.
+const FEW: usize = 128;
 
 /// Repositories that any walk reads side by side.
 const REPOSITORIES_AT_ONCE: usize = 16;
@@ -58,24 +58,68 @@ impl Catalog {
         shown: &dyn RepositoryFilter,
     ) -> Result<Page<Name>, RegistryError> {
         let slot = self.slots.long_list();
+        repositories(&*self.store, (namespace, last), limit, shown, &slot).await
+    }
+
+    /// As [`list_below`](Self::list_below), but it enters no further namespace.
+    pub async fn list_level(
+        &self,
+        namespace: Option<&Name>,
+        last: &str,
+        limit: usize,
+        shown: &dyn RepositoryFilter,
+    ) -> Result<Page<CatalogEntry>, RegistryError> {
+        let slot = self.slots.long_list();
         let names = (namespace, last);
-        page(&*self.store, names, limit, shown, &slot).await
+        page(&*self.store, names, Reach::OneLevel, limit, shown, &slot).await
     }
 }
 
+/// A name in one level of the catalog. It may be both a repository and a namespace, and then comes twice.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CatalogEntry {
+    Repository(Name),
+    /// It has directories. Whether any repository in them passes the filter is not known.
+    Namespace(Name),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    OneLevel,
+    AllLevels,
+}
+
 /// At most `limit` repositories of a store after `last` that pass the filter, in a namespace or in all.
-async fn page(
+async fn repositories(
     store: &dyn Driver,
-    (namespace, last): (Option<&Name>, &str),
+    names: (Option<&Name>, &str),
     limit: usize,
     shown: &dyn RepositoryFilter,
     slot: &Slot<'_>,
 ) -> Result<Page<Name>, RegistryError> {
+    let Page { items, more } = page(store, names, Reach::AllLevels, limit, shown, slot).await?;
+    let names = items.into_iter().filter_map(|entry| match entry {
+        CatalogEntry::Repository(name) => Some(name),
+        CatalogEntry::Namespace(_) => None,
+    });
+    let items = names.collect();
+    Ok(Page { items, more })
+}
+
+async fn page(
+    store: &dyn Driver,
+    (namespace, last): (Option<&Name>, &str),
+    reach: Reach,
+    limit: usize,
+    shown: &dyn RepositoryFilter,
+    slot: &Slot<'_>,
+) -> Result<Page<CatalogEntry>, RegistryError> {
     let prefix = namespace.map_or_else(String::new, |it| format!("{it}/"));
     let steps = BTreeMap::new();
     let mut walk = CatalogWalk {
         store,
         last,
+        reach,
         shown,
         steps,
     };
@@ -87,7 +131,9 @@ async fn page(
         && let Some((key, step)) = walk.steps.pop_first()
     {
         match step {
-            Step::Found(name) => found.extend(shown.has(&name).then_some(name)),
+            Step::Found(name) if shown.has(&name) => found.push(CatalogEntry::Repository(name)),
+            Step::Found(_hidden) => {}
+            Step::Namespace(name) => found.push(CatalogEntry::Namespace(name)),
             Step::List { prefix, after } => walk.list(prefix, after).await?,
             Step::Read(directory) => {
                 let ahead = (limit - found.len()).min(AHEAD - 1);
@@ -127,7 +173,7 @@ impl RepositoryNames {
     ) -> Result<Option<Name>, RegistryError> {
         if let (0, Some(last)) = (self.listed.len(), &self.last) {
             let (slots, names) = (Slots::new(), (self.namespace.as_ref(), last.as_str()));
-            let page = page(store, names, PAGE, wanted, &slots.long_list()).await?;
+            let page = repositories(store, names, PAGE, wanted, &slots.long_list()).await?;
             self.last = page.items.last().filter(|_| page.more).map(Name::to_string);
             self.listed = page.items.into_iter();
         }
@@ -181,6 +227,7 @@ impl RepositoryFilter for NamePatterns {
 struct CatalogWalk<'a> {
     store: &'a dyn Driver,
     last: &'a str,
+    reach: Reach,
     shown: &'a dyn RepositoryFilter,
     /// The pending steps. Each key is a lower bound for the names that its step can find.
     steps: BTreeMap<String, Step>,
@@ -188,6 +235,8 @@ struct CatalogWalk<'a> {
 
 enum Step {
     Found(Name),
+    /// A walk of one level does not enter it.
+    Namespace(Name),
     /// A directory that may be the repository of its key, and may contain others.
     Read(StorePath),
     /// A page of a large directory. The prefix of its names is empty or ends with a slash.
@@ -272,7 +321,7 @@ impl CatalogWalk<'_> {
         };
         for (name, entries) in names.into_iter().zip(lists) {
             self.steps.remove(&name);
-            let (prefix, end) = (format!("{name}/"), entries.get(FEW - 1));
+            let end = entries.get(FEW - 1);
             if let Ok(repository) = name.parse::<Name>()
                 && name.as_str() > self.last
                 && (entries.iter().any(|entry| entry.name == MANIFESTS)
@@ -283,15 +332,31 @@ impl CatalogWalk<'_> {
                             .await?
                             .is_some()))
             {
-                self.steps.insert(name, Step::Found(repository));
+                self.steps.insert(name.clone(), Step::Found(repository));
             }
-            if end.is_none() {
-                self.add_directories(&prefix, entries.into_iter().filter_map(repository_part));
-            } else if self.enters(&prefix) {
-                self.add_listing(&prefix);
-            }
+            self.add_below(&name, entries);
         }
         Ok(directories.len())
+    }
+
+    /// Adds the steps for the names below a directory, given its first entries.
+    fn add_below(&mut self, name: &str, entries: Vec<DirectoryEntry>) {
+        let prefix = format!("{name}/");
+        let is_complete = entries.len() < FEW;
+        let mut parts = entries.into_iter().filter_map(repository_part);
+
+        if self.reach == Reach::OneLevel {
+            if (!is_complete || parts.next().is_some())
+                && self.enters(&prefix)
+                && let Ok(namespace) = name.parse()
+            {
+                self.steps.insert(prefix, Step::Namespace(namespace));
+            }
+        } else if is_complete {
+            self.add_directories(&prefix, parts);
+        } else if self.enters(&prefix) {
+            self.add_listing(&prefix);
+        }
     }
 }
 

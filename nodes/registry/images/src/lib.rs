@@ -12,7 +12,7 @@ mod page;
 mod reader;
 mod usage_report;
 
-pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
+pub use catalog::{Catalog, CatalogEntry, RepositoryFilter, RepositoryNames};
 pub use error::{BlockedContent, RegistryError, no_lease};
 pub use finder::{DigestRole, Findings, FoundImage, ImageFinder, SoughtDigest};
 pub use manifest_reader::{ManifestContent, ManifestReader};

@@ -131,4 +131,35 @@ proptest! {
             assert_eq!(all, names.into_iter().collect::<Vec<_>>());
         });
     }
+
+    #[test]
+    fn pages_of_a_level_hold_each_repository_and_namespace_once_and_in_order(
+        names in prop::collection::btree_set(any_name(), 0..25),
+        limit in 1..8_usize,
+    ) {
+        // A namespace sorts after all of its repositories.
+        let position = |name: &Name| match name.as_str().split_once('/') {
+            Some((namespace, _)) => format!("{namespace}/~"),
+            None => name.to_string(),
+        };
+        let expected: BTreeSet<String> = names.iter().map(position).collect();
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let catalog = catalog_of(&names).await;
+            let mut all = Vec::<String>::new();
+            loop {
+                let last = all.last().map_or("", String::as_str);
+                let page = catalog.list_level(None, last, limit, &All).await.unwrap();
+                all.extend(page.items.iter().map(|entry| match entry {
+                    CatalogEntry::Repository(name) => name.to_string(),
+                    CatalogEntry::Namespace(name) => format!("{name}/~"),
+                }));
+                if !page.more {
+                    break;
+                }
+            }
+            assert_eq!(all, Vec::from_iter(expected));
+        });
+    }
 }

@@ -1,17 +1,27 @@
 //! Repositories as a tree: the names directly below a namespace, a page at a time.
 
+use futures::FutureExt as _;
 use roadstead_content::RegistryError;
-use roadstead_images::RepositoryFilter;
+use roadstead_images::{CatalogEntry, Page, RepositoryFilter};
 use roadstead_oci::Name;
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 use super::{Browser, ROWS};
 use crate::views::repositories::{Amount, Folder, Listing};
 
-/// Repositories that are read together. A namespace with more is counted up to here and skipped.
-const BATCH: usize = 25;
+/// A namespace's repositories are counted up to here. In a bucket, each costs a request.
+const COUNTED: usize = 10;
 
 /// Sorts after all names below a namespace.
 const LAST: char = '~';
+
+/// A page of one level.
+#[derive(Default)]
+struct Level {
+    listing: Listing,
+    /// The counted repositories of its folders.
+    counted: Vec<Name>,
+}
 
 impl Browser {
     /// The entries below a namespace and after `after`: all repositories, if they fit on one page, else one level of
@@ -22,38 +32,74 @@ impl Browser {
         after: &str,
         shown: &dyn RepositoryFilter,
     ) -> Result<Listing, RegistryError> {
-        let catalog = &self.content.catalog;
-        if after.is_empty() {
-            let all = catalog.list_below(namespace, "", ROWS, shown).await?;
-            if !all.more {
-                return Ok(Listing {
-                    repositories: all.items,
-                    ..Listing::default()
-                });
-            }
+        let Level { listing, counted } = self.read_level(namespace, after, shown).await?;
+
+        let folders = listing.folders.iter();
+        let uncounted = folders.filter(|folder| folder.repositories.more).count();
+        let at_least = listing.repositories.len() + counted.len() + uncounted;
+        if !after.is_empty() || listing.next.is_some() || at_least > ROWS {
+            return Ok(listing);
         }
-        let beginning = namespace.map_or_else(String::new, |namespace| format!("{namespace}/"));
-        let (mut level, mut last) = (Listing::default(), after.to_owned());
+
+        let mut repositories = if uncounted == 0 {
+            [listing.repositories, counted].concat()
+        } else {
+            let catalog = &self.content.catalog;
+            let all = catalog.list_below(namespace, "", ROWS, shown).await?;
+            if all.more {
+                return Ok(listing);
+            }
+            all.items
+        };
+        repositories.sort_unstable();
+        Ok(Listing {
+            repositories,
+            ..Listing::default()
+        })
+    }
+
+    async fn read_level(
+        &self,
+        namespace: Option<&Name>,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+    ) -> Result<Level, RegistryError> {
+        let catalog = &self.content.catalog;
+        let mut level = Level::default();
+        let mut last = after.to_owned();
+
+        // A namespace in which the visitor sees nothing takes no row.
         loop {
-            let rows = level.folders.len() + level.repositories.len();
-            if rows >= ROWS {
-                level.next = Some(last);
-                return Ok(level);
-            }
+            let free_rows = ROWS - level.rows();
             let page = catalog
-                .list_below(namespace, &last, BATCH.min(ROWS - rows), shown)
+                .list_level(namespace, &last, free_rows, shown)
                 .await?;
-            for name in page.items {
-                name.as_str().clone_into(&mut last);
-                level.add(&beginning, name);
+
+            let mut namespaces = Vec::new();
+            for entry in page.items {
+                match entry {
+                    CatalogEntry::Repository(name) => {
+                        last = name.to_string();
+                        level.listing.repositories.push(name);
+                    }
+                    CatalogEntry::Namespace(name) => {
+                        last = format!("{name}/{LAST}");
+                        namespaces.push(name);
+                    }
+                }
             }
-            if !page.more {
+
+            let counts = namespaces
+                .iter()
+                .map(|name| catalog.list_below(Some(name), "", COUNTED, shown));
+            let counts = run_side_by_side(ITEMS_AT_ONCE, counts).boxed().await?;
+            for (name, below) in namespaces.into_iter().zip(counts) {
+                level.add_folder(name, below);
+            }
+
+            if !page.more || level.rows() == ROWS {
+                level.listing.next = page.more.then_some(last);
                 return Ok(level);
-            }
-            if let Some(folder) = level.open_folder(&last) {
-                let rest = catalog.list_below(Some(&folder.namespace), &last, 1, shown);
-                folder.repositories.more = !rest.await?.items.is_empty();
-                last = format!("{}/{LAST}", folder.namespace);
             }
         }
     }
@@ -69,32 +115,24 @@ impl Browser {
     }
 }
 
-impl Listing {
-    fn add(&mut self, beginning: &str, name: Name) {
-        let rest = name.as_str().strip_prefix(beginning).unwrap_or_default();
-        let Some((component, _)) = rest.split_once('/') else {
-            self.repositories.push(name);
-            return;
-        };
-        let Ok(namespace) = format!("{beginning}{component}").parse::<Name>() else {
-            return;
-        };
-        match self.folders.last_mut() {
-            Some(folder) if folder.namespace == namespace => folder.repositories.counted += 1,
-            _ => self.folders.push(Folder {
-                namespace,
-                repositories: Amount {
-                    counted: 1,
-                    more: false,
-                },
-            }),
-        }
+impl Level {
+    fn rows(&self) -> usize {
+        self.listing.folders.len() + self.listing.repositories.len()
     }
 
-    /// The folder that contains this repository, which was added last.
-    fn open_folder(&mut self, name: &str) -> Option<&mut Folder> {
-        let folder = self.folders.last_mut()?;
-        let rest = name.strip_prefix(folder.namespace.as_str())?;
-        rest.starts_with('/').then_some(folder)
+    fn add_folder(&mut self, namespace: Name, below: Page<Name>) {
+        if below.items.is_empty() {
+            return;
+        }
+
+        let repositories = Amount {
+            counted: below.items.len(),
+            more: below.more,
+        };
+        self.listing.folders.push(Folder {
+            namespace,
+            repositories,
+        });
+        self.counted.extend(below.items);
     }
 }

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use roadstead_util::{REQUESTS_AT_ONCE, run_side_by_side};
 
 use super::FileStore;
 use super::files::DirectoryEntry;
@@ -57,11 +58,11 @@ pub trait BulkReads: FileStore {
         directories: &[StorePath],
         limit: usize,
     ) -> Result<Vec<Vec<DirectoryEntry>>, StoreError> {
-        each(directories, |directory| async move {
+        let listings = directories.iter().map(|directory| async move {
             let entries = self.list(directory, None, limit).await;
             Ok(entries.optional()?.unwrap_or_default())
-        })
-        .await
+        });
+        run_side_by_side(REQUESTS_AT_ONCE, listings).boxed().await
     }
 
     /// A page of all files below a directory, in no order. `None` if the store can only list one directory at a time.
