@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::{join, try_join_all};
+use futures::future::{join, try_join, try_join_all};
 use roadstead_images::{Page, RegistryError, SMALL, Slot};
 use roadstead_oci::{Descriptor, Digest, Manifest, Name, Shape, Tag};
 use roadstead_util::REQUESTS_AT_ONCE;
@@ -46,8 +46,8 @@ impl Referrers {
         query: ReferrersQuery<'_>,
     ) -> Result<Page<Descriptor>, RegistryError> {
         let slot = self.0.backend.slots.long_referrers();
-        let mut candidates = self.fallback(name, query.subject).await?;
-        let pushed = self.pushed(name, query.subject).await?;
+        let fallback = Box::pin(self.fallback(name, query.subject));
+        let (mut candidates, pushed) = try_join(fallback, self.pushed(name, query.subject)).await?;
         candidates.extend(pushed.iter().cloned());
         let (mut page, mut bytes, mut candidates_read) = (Page::default(), 0, 0);
         if let Some(index) = self.0.searched(name, false).await? {

@@ -5,15 +5,19 @@ mod images;
 mod prefetch;
 mod refresh;
 
+use std::collections::HashMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use roadstead_commands::{
     ImageName, ImageOutcome, ImageResult, MirrorCommand, MirrorReply, MirrorSpaceStatus,
     WantedPlatform,
 };
 use roadstead_content::{Backend, RegistryError};
 use roadstead_util::{ITEMS_AT_ONCE, OrderedOutput, OutputSection, run_side_by_side};
+use tokio::sync::Mutex;
 
 use crate::error::OperatorError;
 use crate::eviction::Evictor;
@@ -87,16 +91,20 @@ impl MirrorAdmin {
         };
 
         // An eviction or an adoption decides by what the one before has left in the repository.
-        let at_once = match action {
-            Action::Evict | Action::Adopt => 1,
-            Action::Refresh | Action::Prefetch(_) | Action::Pin | Action::Unpin => ITEMS_AT_ONCE,
-        };
+        let takes_turns = matches!(action, Action::Evict | Action::Adopt);
+        let mut turns = HashMap::<_, Arc<Mutex<()>>>::new();
         let output = OrderedOutput::new(replies);
         let works = images.into_iter().map(|image| {
-            self.act(&action, image, output.section())
-                .map(Ok::<_, Infallible>)
+            let repository = self.mirrored(&image).ok().filter(|_| takes_turns);
+            let turn = repository.map(|(it, _)| Arc::clone(turns.entry(it.name).or_default()));
+            let acting = self.act(&action, image, output.section());
+            async move {
+                let _turn = OptionFuture::from(turn.map(Mutex::lock_owned)).await;
+                acting.await;
+                Ok::<_, Infallible>(())
+            }
         });
-        let Ok(_ended) = run_side_by_side(at_once, works).boxed().await;
+        let Ok(_ended) = run_side_by_side(ITEMS_AT_ONCE, works).boxed().await;
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! Downloads images before clients ask for them.
 
+use futures::FutureExt as _;
+use futures::future::try_join;
 use roadstead_commands::{ImageName, ImageOutcome, ImageResult, MirrorReply, WantedPlatform};
 use roadstead_oci::Reference;
 use roadstead_util::format_size;
@@ -59,10 +61,12 @@ impl MirrorAdmin {
                 format_size(bytes)
             ));
         };
-        walk.store_blobs(&blobs, report_blob).await?;
 
-        // Some registries always fail these requests, and scripts rely on the exit code for the image.
-        let text = match walk.store_attachments().await {
+        // Some registries always fail the requests for attachments, and scripts rely on the exit code for the image.
+        let attachments = Box::pin(walk.store_attachments()).map(Ok);
+        let ((), attachments) =
+            try_join(walk.store_blobs(&blobs, report_blob), attachments).await?;
+        let text = match attachments {
             Ok(()) => "cached".to_owned(),
             Err(error) => OperatorError::Attachments(Box::new(error)).to_string(),
         };

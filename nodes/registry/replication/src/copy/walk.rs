@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use futures::FutureExt as _;
-use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
 use roadstead_content::{Cause, PushRules, RegistryError};
 use roadstead_images::{ContentId, ContentSizes};
@@ -54,20 +53,24 @@ impl<'a> ImageWalk<'a> {
         let found: HashSet<Digest> = images.iter().map(|image| image.digest.clone()).collect();
         let _space = Box::pin(self.reserve(&images)).await?;
 
-        let mut downloaded = 0_u64;
-        for batch in images.chunks(MANIFESTS_AT_ONCE) {
-            let copies: Vec<_> = batch
-                .iter()
-                .map(|image| self.blobs(image.manifest.children(), &found).boxed())
-                .collect();
-            for bytes in try_join_all(copies).await? {
-                downloaded = downloaded.saturating_add(bytes);
+        // A platform is pushed as soon as it is whole, so that a later failure does not leave its layers to the collection.
+        let is_platform = |image: &CopiedImage| {
+            image.digest != *root && !image.manifest.children().into_iter().any(may_be_manifest)
+        };
+        let (is_platform, found) = (&is_platform, &found);
+        let copies = images.iter().map(|image| async move {
+            let downloaded = self.blobs(image.manifest.children(), found).await?;
+            if is_platform(image) {
+                self.push(image).await?;
             }
+            Ok::<_, CopyError>(downloaded)
+        });
+        let downloaded = run_side_by_side(MANIFESTS_AT_ONCE, copies).boxed().await?;
+        let downloaded = downloaded.into_iter().fold(0, u64::saturating_add);
 
-            for image in batch {
-                if image.digest != *root {
-                    self.push(image).await?;
-                }
+        for index in &images {
+            if index.digest != *root && !is_platform(index) {
+                self.push(index).await?;
             }
         }
 
