@@ -124,8 +124,13 @@ async fn socket(config: &Config, access: Access) -> io::Result<AdminClient> {
     }
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         // Only the leader of a cluster takes commands, and it may be on another machine.
-        let client = if metadata::is_cluster(config) || access == Access::Collect {
+        let client = if metadata::is_cluster(config) {
             Box::pin(socket_of_full_bucket(config)).await
+        } else if access == Access::Collect {
+            match Box::pin(socket_of_full_bucket(config)).await {
+                None => Box::pin(mailbox_with_socket(config)).await,
+                full => full,
+            }
         } else {
             socket_of_bucket(config).await
         };
@@ -159,6 +164,18 @@ async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
     let written = store.check_writes().await;
     let is_refused = written.as_ref().is_err_and(StoreError::is_write_refused);
     (is_refused || !Claim::is_made(&*store).await.ok()?).then_some(client)
+}
+
+/// `None` unless a single registry on this machine reads the mailbox. A read-only one does not.
+async fn mailbox_with_socket(config: &Config) -> Option<AdminClient> {
+    let AdminClient::Socket(path) = socket_of_bucket(config).await? else {
+        return None;
+    };
+    let mut mailbox = Mailbox::in_store(storage::open_unclaimed(config).await.ok()?);
+    mailbox.socket = Some(path);
+
+    mailbox.wake_directly().await.ok()?;
+    Some(AdminClient::Mailbox(mailbox))
 }
 
 /// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.

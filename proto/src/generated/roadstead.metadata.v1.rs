@@ -1137,6 +1137,24 @@ pub struct DropTagsRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropTagsResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WakeNodesRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WakeNodesResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WakeupsRequest {
+    /// The count that the caller knows.
+    #[prost(uint64, tag = "1")]
+    pub known: u64,
+    /// Milliseconds to wait for another count.
+    #[prost(uint64, tag = "2")]
+    pub wait: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WakeupsResponse {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+}
 /// Generated client implementations.
 pub mod metadata_client {
     #![allow(
@@ -1678,6 +1696,56 @@ pub mod metadata_client {
                 .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "DropTags"));
             self.inner.unary(req, path, codec).await
         }
+        /// A command for the nodes waits in the storage. Not a log entry.
+        pub async fn wake_nodes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WakeNodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WakeNodesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/WakeNodes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "WakeNodes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Counts the calls of WakeNodes. Each leader has its own count.
+        pub async fn wakeups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WakeupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WakeupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/Wakeups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "Wakeups"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1839,6 +1907,19 @@ pub mod metadata_server {
             tonic::Response<super::DropTagsResponse>,
             tonic::Status,
         >;
+        /// A command for the nodes waits in the storage. Not a log entry.
+        async fn wake_nodes(
+            &self,
+            request: tonic::Request<super::WakeNodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WakeNodesResponse>,
+            tonic::Status,
+        >;
+        /// Counts the calls of WakeNodes. Each leader has its own count.
+        async fn wakeups(
+            &self,
+            request: tonic::Request<super::WakeupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::WakeupsResponse>, tonic::Status>;
     }
     /// Calls of nodes. Only the leader answers. Other members answer FAILED_PRECONDITION, with the leader's address in the
     /// trailer `roadstead-leader` if they know it. Reads are linearizable. LastKnown and Announce are exceptions.
@@ -2697,6 +2778,94 @@ pub mod metadata_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DropTagsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/WakeNodes" => {
+                    #[allow(non_camel_case_types)]
+                    struct WakeNodesSvc<T: Metadata>(pub Arc<T>);
+                    impl<
+                        T: Metadata,
+                    > tonic::server::UnaryService<super::WakeNodesRequest>
+                    for WakeNodesSvc<T> {
+                        type Response = super::WakeNodesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WakeNodesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::wake_nodes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WakeNodesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/Wakeups" => {
+                    #[allow(non_camel_case_types)]
+                    struct WakeupsSvc<T: Metadata>(pub Arc<T>);
+                    impl<T: Metadata> tonic::server::UnaryService<super::WakeupsRequest>
+                    for WakeupsSvc<T> {
+                        type Response = super::WakeupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WakeupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::wakeups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WakeupsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

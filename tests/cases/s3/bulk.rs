@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use roadstead_tests::fault_proxy::is_for_image;
 use roadstead_tests::image::layout;
 use roadstead_tests::registry::command;
 use roadstead_tests::{
@@ -11,6 +12,7 @@ use roadstead_tests::{
 use serde_json::json;
 
 use super::SOON;
+use crate::cluster::nodes::Cluster;
 
 const REPOSITORIES: usize = 12;
 const RETENTION: &str =
@@ -46,6 +48,14 @@ impl Bench {
     fn command(&self, words: &str) -> Run {
         let run = command().args(words.split(' '));
         run.arg("--config").arg(self.registry.config())
+    }
+
+    /// The requests for repositories and blobs during some work.
+    fn requests(&self, work: impl FnOnce()) -> usize {
+        self.proxy.seen();
+        work();
+        let seen = self.proxy.seen();
+        seen.iter().filter(|request| is_for_image(request)).count()
     }
 
     /// Runs a command that must send `count` requests with this text before it has an answer to any.
@@ -193,4 +203,56 @@ fn the_platforms_of_an_index_are_restored_side_by_side() {
         2 * REPOSITORIES,
     );
     app.assert_serves("v1", &index);
+}
+
+/// An idle leader on a bucket looks into its mailbox only when it is woken, or after a quarter of an hour.
+#[test]
+fn a_command_wakes_the_leader_without_waiting_for_its_poll_of_the_bucket() {
+    let no_wakeup_file = ProxyFault::Denied("PUT", "/for-the-leader");
+    let bench = Bench::with_images();
+    bench.proxy.set(no_wakeup_file);
+    for _ in 0..2 {
+        bench.command("garbage-collect --now").ok();
+    }
+
+    let mut cluster = Cluster::start(0);
+    cluster.store_in(seaweed::storage(&bench.proxy.addr().to_string(), "nodes"));
+    cluster.add();
+    cluster.add();
+    let app = cluster.node(1).repository("app");
+    app.push("v1", &Image::new(1).build());
+    for _ in 0..2 {
+        let mark = command().args(["retention", "mark", "app:v1", "--config"]);
+        mark.arg(cluster.node_with("", None)).ok();
+    }
+}
+
+#[test]
+fn commands_keep_to_their_numbers_of_requests() {
+    let bench = Bench::new();
+    let home = scratch();
+    let layout = home.path().join("layout");
+    let tagged = |(name, image)| (format!("{name}:old"), image);
+    write_layout(&layout, &Vec::from_iter(images().map(tagged)));
+
+    let mut excess = Vec::new();
+    let mut check = |words: String, most: usize| {
+        let sent = bench.requests(|| drop(bench.command(&words).ok()));
+        excess.extend((sent > most).then(|| format!("{words}: {sent} instead of {most}")));
+    };
+    let path = |name: &str| home.path().join(name).display().to_string();
+
+    check(format!("import {}", path("layout")), 0);
+    check(format!("import {}", path("layout")), 0);
+    check(format!("export {}", path("export")), 0);
+    check(format!("backup {}", path("backup")), 0);
+    check(format!("backup {}", path("backup")), 0);
+    check("verify --content".into(), 0);
+    for (name, _) in images() {
+        let repository = bench.registry.repository(&name);
+        repository.push("new", &Image::new(99).build());
+    }
+    check("retention run".into(), 0);
+    check("restore team/** --since 1h --deletions".into(), 0);
+    assert!(excess.is_empty(), "{excess:#?}");
 }

@@ -154,6 +154,16 @@ pub trait Metadata: Send + Sync + fmt::Debug {
         Err(Unavailable::because("it relays no tags"))
     }
 
+    /// Tells the nodes that a command waits in the storage. The call may be lost, so they also look for commands unasked.
+    async fn wake_nodes(&self) -> Result<(), Unavailable> {
+        Err(Unavailable::because("it relays no wake-ups"))
+    }
+
+    /// A number that changes with each [`Self::wake_nodes`]. If it is still `known`, waits for a change for up to `wait`.
+    async fn wakeups(&self, _known: u64, _wait: Duration) -> Result<u64, Unavailable> {
+        Err(Unavailable::because("it relays no wake-ups"))
+    }
+
     /// The time of day by which tokens are issued and checked. The nodes of a cluster agree on it.
     fn clock(&self) -> Clock {
         system_clock()

@@ -21,7 +21,7 @@ use roadstead_machine::{
     SessionStatus, Timestamp, decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
-use roadstead_util::{Clock, random_bytes};
+use roadstead_util::{Clock, millis, random_bytes};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -383,6 +383,20 @@ impl Metadata for RemoteMetadata {
     async fn drop_tags(&self, tags: wire::DropTagsRequest) -> Result<(), Unavailable> {
         let ask = unary!(drop_tags, tags.clone());
         self.call(ask).await.map(drop)
+    }
+
+    async fn wake_nodes(&self) -> Result<(), Unavailable> {
+        let ask = unary!(wake_nodes, wire::WakeNodesRequest {});
+        self.call(ask).await.map(drop)
+    }
+
+    async fn wakeups(&self, known: u64, wait: Duration) -> Result<u64, Unavailable> {
+        let request = wire::WakeupsRequest {
+            known,
+            wait: millis(wait),
+        };
+        let ask = unary!(wakeups, request);
+        Ok(self.leader()?.call(self.budget, wait, ask).await?.count)
     }
 
     fn clock(&self) -> Clock {

@@ -16,6 +16,7 @@ use roadstead_proto::metadata::v1::peer_server::PeerServer;
 use roadstead_proto::{MESSAGE_BYTES, PEER_MESSAGE_BYTES};
 use roadstead_telemetry::metrics::MemberMetrics;
 use roadstead_util::{Clock, Problems, Supervisor};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -65,6 +66,8 @@ pub(crate) struct RaftMember {
     pub(crate) leases: Leases,
     pub(crate) lost_nodes: LostNodes,
     pub(crate) tags: TagRelay,
+    /// How often a client has asked this member to wake the nodes.
+    pub(crate) wakeups: watch::Sender<u64>,
     pub(crate) group: MembershipAdmin,
     pub(crate) metrics: MemberMetrics,
     pub(crate) started: Instant,
@@ -99,6 +102,7 @@ impl RaftMember {
             problems,
             leases: Leases::new(Arc::clone(&settings.elapsed)),
             tags: TagRelay::new(raft.clone(), reads.clone(), store.clone()),
+            wakeups: watch::Sender::default(),
             group: MembershipAdmin::new(raft.clone(), network.clone(), reads.clone()),
             reads,
             settings,

@@ -65,28 +65,35 @@ impl AdminClient {
     }
 
     async fn exchange(&self, sent: &Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
-        let line = codec::line(sent)?;
+        let size = codec::line(sent)?.len();
         match self {
             Self::Node(start) => receive(start(sent.clone()), on_reply).await,
-            _ if line.len() > COMMAND_LIMIT => Err(AdminError::Unsupported),
+            _ if size > COMMAND_LIMIT => Err(AdminError::Unsupported),
             Self::Mailbox(mailbox) => mailbox.send(sent, on_reply).await,
-            Self::Socket(path) => {
-                let mut stream = UnixStream::connect(path).await?;
-                stream.write_all(&line).await?;
-
-                let (reader, mut writer) = stream.split();
-                let interrupting = async {
-                    sent.interrupted.cancelled().await;
-                    writer.write_u8(INTERRUPT).await
-                };
-                beside(
-                    read_replies(&mut BufReader::new(reader), on_reply),
-                    interrupting,
-                )
-                .await
-            }
+            Self::Socket(path) => exchange_at(path, sent, on_reply).await,
         }
     }
+}
+
+/// Sends a command to a socket, and reads its replies.
+pub(crate) async fn exchange_at(
+    socket: &Path,
+    sent: &Envelope,
+    on_reply: OnReply<'_>,
+) -> Result<(), AdminError> {
+    let mut stream = UnixStream::connect(socket).await?;
+    stream.write_all(&codec::line(sent)?).await?;
+
+    let (reader, mut writer) = stream.split();
+    let interrupting = async {
+        sent.interrupted.cancelled().await;
+        writer.write_u8(INTERRUPT).await
+    };
+    beside(
+        read_replies(&mut BufReader::new(reader), on_reply),
+        interrupting,
+    )
+    .await
 }
 
 async fn receive(mut replies: Replies, on_reply: OnReply<'_>) -> Result<(), AdminError> {

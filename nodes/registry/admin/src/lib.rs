@@ -61,6 +61,8 @@ pub enum AdminCommand {
     ReadTokens,
     ChangeTokens(Box<AccessTokenCommand>),
     Status,
+    /// Has a single registry look into its mailbox now.
+    CheckMailbox,
     /// A command that the server cannot read, and refuses.
     #[default]
     Unknown,

@@ -15,6 +15,7 @@ pub(crate) mod responder;
 mod schedule;
 mod shared_request;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
+use crate::client::exchange_at;
 use crate::codec::{self, COMMAND_LIMIT};
 use crate::replies::{AdminError, OnReply, read_replies};
 use crate::{AdminCommand, Envelope};
@@ -44,7 +46,8 @@ const PAGE_LIMIT: usize = 1 << 20;
 /// How long a client waits for a page: a paused node loses its lease first, and another node reads the command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Interval of the check for the next page; and after that time, during a long collection.
+/// Interval of the check for the next page: right after a page, later, and after that timeout, during a long collection.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LATER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -189,11 +192,13 @@ pub async fn post_command(store: &dyn Driver, command: AdminCommand) -> Result<(
 }
 
 /// The client's end of the mailbox.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Mailbox {
     pub store: Arc<dyn Driver>,
-    /// The members of the cluster that has claimed the store. Without them, a command that no node takes waits for a minute.
+    /// The members of the cluster that has claimed the store. They wake its nodes, and tell if there are none.
     pub members: Option<Arc<dyn Metadata>>,
+    /// The socket of the single registry that has claimed it.
+    pub socket: Option<PathBuf>,
 }
 
 impl Mailbox {
@@ -201,6 +206,26 @@ impl Mailbox {
         Self {
             store,
             members: None,
+            socket: None,
+        }
+    }
+
+    /// Has the leader look into the mailbox at once. Fails if it can only be woken through the store, which takes some seconds.
+    pub async fn wake_directly(&self) -> Result<(), AdminError> {
+        if let Some(path) = &self.socket {
+            let check = AdminCommand::CheckMailbox.into();
+            return exchange_at(path, &check, &mut |_reply| Ok(())).await;
+        }
+
+        let members = self.members.as_ref().ok_or(AdminError::NoMembers)?;
+        let woken = members.wake_nodes().await;
+        woken.map_err(|_unavailable| AdminError::NoMembers)
+    }
+
+    /// Repeats the wake-up: the leader may change, and machines that share a directory list new files late.
+    async fn keep_waking(self) {
+        while self.wake_directly().await.is_ok() {
+            sleep(WAKEUP_INTERVAL).await;
         }
     }
 
@@ -233,6 +258,9 @@ impl Mailbox {
         let store = &*self.store;
         let absence = self.members.clone().map(absence::until_no_node_can_answer);
         let mut absence = absence.map(|asking| AbortOnDropHandle::new(tokio::spawn(asking)));
+        let mut waking = Some(AbortOnDropHandle::new(tokio::spawn(
+            self.clone().keep_waking(),
+        )));
         let mut number = 0;
         let mut last_page = Instant::now();
         let mut woken_at = Instant::now();
@@ -257,6 +285,7 @@ impl Mailbox {
                 }
                 // A command that has begun may outlast a restart of all nodes.
                 absence = None;
+                drop(waking.take());
                 number += 1;
                 continue;
             }
@@ -281,7 +310,7 @@ impl Mailbox {
                 Wakeup::send(store, Addressee::Leader).await;
                 woken_at = Instant::now();
             }
-            sleep(POLL_INTERVAL).await;
+            sleep((last_page.elapsed() / 4).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL)).await;
         }
     }
 }

@@ -127,6 +127,7 @@ impl Dispatcher {
                 return Err(StopReason::Other(READ_ONLY.to_owned()));
             }
 
+            AdminCommand::CheckMailbox => self.backend().wakeup().wake_here(),
             AdminCommand::Retention(command) => {
                 reply(AdminReply::RetentionSettings(self.retention.fingerprint()));
 
@@ -192,6 +193,7 @@ impl Dispatcher {
             let mailbox = Mailbox {
                 store: Arc::clone(&backend.store),
                 members: Some(Arc::clone(&backend.metadata)),
+                socket: None,
             };
             mailbox.send(&envelope, on_reply).await
         });

@@ -149,9 +149,7 @@ impl Jobs {
         if writes || !backend.lease.is_single_registry() {
             let coordinator = Coordinator::new(collector.clone());
             tasks.spawn_graceful("gc", scheduler.clone().run(coordinator));
-            let uses_socket = !sockets.is_empty() && !backend.store.kind().is_bucket();
-            let mirrors = writes && !uses_socket && collector.evictor.is_enabled();
-            let answering = serve_mailbox(dispatcher.clone(), interval, mirrors);
+            let answering = serve_mailbox(dispatcher.clone(), interval);
             let drain = dispatcher.drain.clone();
             tasks.spawn_graceful("mailbox", drain.run_until_cancelled_owned(answering));
         }

@@ -16,7 +16,7 @@ use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets, nod
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
 use roadstead_util::{OutdatedProcess, is_outdated, millis};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::raft_member::RaftMember;
@@ -436,6 +436,29 @@ impl Metadata for RaftMember {
     ) -> Result<Response<wire::DropTagsResponse>, Status> {
         self.tags.relay(request.into_inner().changed).await?;
         Ok(Response::new(wire::DropTagsResponse {}))
+    }
+
+    async fn wake_nodes(
+        &self,
+        _request: Request<wire::WakeNodesRequest>,
+    ) -> Result<Response<wire::WakeNodesResponse>, Status> {
+        self.reads.confirm().await?;
+        self.wakeups.send_modify(|count| *count += 1);
+        Ok(Response::new(wire::WakeNodesResponse {}))
+    }
+
+    async fn wakeups(
+        &self,
+        request: Request<wire::WakeupsRequest>,
+    ) -> Result<Response<wire::WakeupsResponse>, Status> {
+        let wire::WakeupsRequest { known, wait } = request.into_inner();
+        self.reads.confirm().await?;
+
+        let mut counts = self.wakeups.subscribe();
+        let wait = Duration::from_millis(wait).min(WAIT);
+        let other = timeout(wait, counts.wait_for(|count| *count != known)).await;
+        let count = other.ok().and_then(Result::ok).map_or(known, |it| *it);
+        Ok(Response::new(wire::WakeupsResponse { count }))
     }
 
     type UnheldStream = ResponseStream<wire::UnheldPiece>;

@@ -10,6 +10,7 @@ async fn commands_keep_their_bytes() {
         include_str!("../../tests/golden/commands-1.jsonl"),
         include_str!("../../tests/golden/undo-commands-1.jsonl"),
         include_str!("../../tests/golden/replication-commands-1.jsonl"),
+        include_str!("../../tests/golden/check-mailbox-1.jsonl"),
     ];
     let commands = files.into_iter().flat_map(str::lines);
 

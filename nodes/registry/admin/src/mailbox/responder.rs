@@ -71,9 +71,9 @@ impl TakenCommands {
     }
 }
 
-/// Answers commands until it is dropped. With `mirrors`, commands for mirrors come this way, too.
-pub async fn serve_mailbox(handler: impl Handler, interval: Duration, mirrors: bool) {
-    let mut schedule = CheckSchedule::new(handler.backend(), interval, mirrors);
+/// Answers commands until it is dropped.
+pub async fn serve_mailbox(handler: impl Handler, interval: Duration) {
+    let mut schedule = CheckSchedule::new(handler.backend(), interval);
     let mut taken = TakenCommands::default();
     loop {
         schedule.due().await;

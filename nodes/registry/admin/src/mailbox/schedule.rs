@@ -1,34 +1,35 @@
 //! The times at which a node checks the mailbox.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use roadstead_content::Backend;
+use roadstead_metadata_client::Metadata;
 use roadstead_storage_driver::claim::IDLE_LIST_INTERVAL;
-use roadstead_storage_driver::layout::own::COLLECT;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::PREFIX;
+/// How long the metadata service holds a request for wake-ups, and the pause after a failed one.
+const RELAY_WAIT: Duration = Duration::from_secs(5);
 
-/// Commands for mirrors are frequent and short, so nodes with mirrors list a directory this often.
-const LIST_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Decides when a node checks the mailbox. In a directory, that is at each interval. In a bucket only the leader
-/// checks, and once the mailbox is empty, only after a wake-up or a long pause.
+/// Decides when a node checks the mailbox: after a wake-up, and in a directory also at each interval. In a bucket only the
+/// leader checks, and once the mailbox is empty, only after a wake-up or a long pause.
 pub(super) struct CheckSchedule {
     backend: Backend,
     interval: Duration,
-    lists: bool,
     wakeups: watch::Receiver<()>,
+    relayed: BoxStream<'static, ()>,
     /// When this node found no command, if it has led since then.
     empty_at: Option<Instant>,
 }
 
 impl CheckSchedule {
-    pub(super) fn new(backend: &Backend, interval: Duration, mirrors: bool) -> Self {
+    pub(super) fn new(backend: &Backend, interval: Duration) -> Self {
         Self {
-            lists: mirrors && !backend.store.kind().is_bucket(),
             wakeups: backend.wakeup().subscribe(),
+            relayed: relayed_wakeups(Arc::clone(&backend.metadata)),
             backend: backend.clone(),
             interval,
             empty_at: None,
@@ -59,19 +60,25 @@ impl CheckSchedule {
     }
 
     async fn woken(&mut self) {
-        if !self.lists {
-            return self.wakeups.changed().await.unwrap_or_default();
-        }
-        loop {
-            sleep(LIST_INTERVAL).await;
-            let files = self.backend.store.list_or_empty(&COLLECT).await;
-            if files.iter().flatten().any(|it| it.name.starts_with(PREFIX)) {
-                return;
-            }
+        tokio::select! {
+            _ = self.wakeups.changed() => {}
+            _ = self.relayed.next() => {}
         }
     }
 
     pub(super) fn found_empty(&mut self) {
         self.empty_at = Some(Instant::now());
     }
+}
+
+/// The wake-ups that clients send through the metadata service. The stream never ends.
+fn relayed_wakeups(metadata: Arc<dyn Metadata>) -> BoxStream<'static, ()> {
+    let next = async |(metadata, known): (Arc<dyn Metadata>, u64)| loop {
+        match metadata.wakeups(known, RELAY_WAIT).await {
+            Ok(count) if count != known => return Some(((), (metadata, count))),
+            Ok(_known) => {}
+            Err(_found_in_the_storage) => sleep(RELAY_WAIT).await,
+        }
+    };
+    stream::unfold((metadata, 0), next).boxed()
 }

@@ -77,6 +77,11 @@ impl Wakeup {
         self.0.0.wakeups.subscribe()
     }
 
+    /// Wakes this process, as a wake-up file would.
+    pub fn wake_here(&self) {
+        self.0.0.wakeups.send_replace(());
+    }
+
     /// Records whether this process takes commands; `None` if that is not known.
     pub fn set_leading(&self, leads: Option<bool>) {
         let before = std::mem::replace(&mut *self.0.0.leads.lock(), leads);
