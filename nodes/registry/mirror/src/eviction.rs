@@ -122,7 +122,8 @@ pub(crate) struct MirrorCaches {
     pub(crate) clock: Clock,
     pub(crate) repositories: MirrorScope,
     /// Held while images are chosen and removed, and while a pin is written: so a pin holds from its answer on.
-    pub(crate) removals: tokio::sync::Mutex<()>,
+    /// Requested evictions share it, since each keeps to one repository.
+    pub(crate) removals: tokio::sync::RwLock<()>,
     cncf_schedule: tokio::sync::RwLock<CncfSchedule>,
     /// Whether the times in the CNCF registry's state have been imported as pulls.
     has_scheduler_state: AtomicBool,
@@ -139,7 +140,7 @@ impl MirrorCaches {
         Self {
             clock,
             repositories: mirror_scope(config),
-            removals: tokio::sync::Mutex::default(),
+            removals: tokio::sync::RwLock::default(),
             cncf_schedule: tokio::sync::RwLock::default(),
             has_scheduler_state: AtomicBool::default(),
             requested: AtomicU64::default(),

@@ -128,7 +128,7 @@ impl MirrorAdmin {
         let (repository, image) = self.mirrored(image)?;
 
         // A running eviction has read the pins already. The pin waits for its end, so that it holds from the answer on.
-        let removal = self.evictor.caches.removals.lock().await;
+        let removal = self.evictor.caches.removals.write().await;
         pins::add(&*self.backend().store, &image).await?;
         drop(removal);
 

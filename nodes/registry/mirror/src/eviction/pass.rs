@@ -85,7 +85,7 @@ impl Evictor {
         pass: &mut EvictionPass,
     ) -> Result<(), RegistryError> {
         pass.planned_at = self.content.backend.metadata.now_for_ages().await?;
-        let _removal = self.caches.removals.lock().await;
+        let _removal = self.caches.removals.write().await;
         let mut pins = PinnedImages::with_fallbacks(&self.content).await?;
         // Without its former image, a waiting tag would count as new, and get the upstream's at once.
         let (waiting, ended) = WaitRecord::read_all(store).await?;

@@ -183,7 +183,7 @@ impl Evictor {
         let (mut content, has_unmanaged) =
             caches.read_content(store, &mut inventory, &only).await?;
         let cached = content.repositories.pop().ok_or(OperatorError::NotCached)?;
-        let _removal = caches.removals.lock().await;
+        let _removal = caches.removals.read().await;
         let pins = PinnedImages::with_fallbacks(&self.content).await?;
         let read = CacheSnapshot {
             inventory: &inventory,

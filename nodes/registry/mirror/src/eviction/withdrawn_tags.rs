@@ -77,7 +77,7 @@ impl<'a> CachedTag<'a> {
         }
 
         // A pin waits for this lock. The client does not: a later pull evicts the tag.
-        let Ok(_removal) = self.evictor.caches.removals.try_lock() else {
+        let Ok(_removal) = self.evictor.caches.removals.try_write() else {
             return Ok(false);
         };
         if self.is_pinned().await? {
