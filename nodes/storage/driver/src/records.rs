@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::layout::own;
 use crate::{DirectoryEntry, Driver, Put, Stat, StoreError, StorePath, TreePosition};
 
 /// For results of calls whose file may be absent.
@@ -116,7 +117,7 @@ impl dyn Driver + '_ {
     /// Uploads so many bytes, and removes them.
     pub async fn check_room(&self, bytes: usize) -> Result<(), StoreError> {
         let staged = self
-            .stage_whole("trial", vec![vec![1; bytes].into()])
+            .stage_whole(own::WRITE_TRIAL, vec![vec![1; bytes].into()])
             .await?;
         let _or_purged = self.discard(&[staged.staging_key]).await;
         Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_objects::{Failure, ObjectService as _};
+use roadstead_storage_driver::layout::own;
 use tokio::sync::watch;
 
 use crate::completion;
@@ -30,10 +31,17 @@ pub(crate) struct DiscardBatch {
 /// Removes staged objects. They are gone when this returns.
 pub(crate) async fn discard(store: &Arc<S3Service>, keys: &[String]) -> Result<(), Failure> {
     completion::abort(store, keys).await?;
-    if keys.is_empty() || (keys.len() <= MOST_BATCHED && remove_in_batch(store, keys).await) {
+    let can_wait = keys.len() <= MOST_BATCHED && !keys.iter().any(|key| is_write_trial(key));
+    if keys.is_empty() || (can_wait && remove_in_batch(store, keys).await) {
         return Ok(());
     }
     store.delete_all(keys).await
+}
+
+/// `status` and commands wait for the end of such a test.
+fn is_write_trial(key: &str) -> bool {
+    let staging_key = key.rsplit('/').next();
+    staging_key.is_some_and(|it| it.starts_with(own::WRITE_TRIAL))
 }
 
 /// Removes the keys with those of other calls, and returns whether that succeeded.

@@ -187,3 +187,6 @@ pub const REPLICATION_ACTIVITY: StorePath = StorePath::literal("/roadstead/repli
 pub const REPLICATION_LOSSES: StorePath = StorePath::literal("/roadstead/replication/losses");
 /// The lag, failures and conflicts of each peer.
 pub const REPLICATION_STATUS: StorePath = StorePath::literal("/roadstead/replication/status");
+
+/// Begins the staging key of the few bytes that test whether the storage takes writes.
+pub const WRITE_TRIAL: &str = "trial";
