@@ -4,22 +4,28 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_admin::{AdminClient, AdminError, Envelope, Handler as _, Mailbox, OnReply};
 use roadstead_config::{Config, DriverKind};
-use roadstead_metadata_client::BUDGET;
+use roadstead_metadata_client::{BUDGET, Metadata};
 use roadstead_server::OfflineNode;
+use roadstead_server::cluster::CLAIM_PREFIX;
 use roadstead_server::running_command::CommandLock;
 use roadstead_server::storage::{self, full};
 use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;
 use roadstead_storage_driver::{Driver, StoreError};
+use tokio::time::timeout;
 
 use crate::{caller, progress};
 
 const UNREADABLE: &str = "could not read the storage, through which this command reaches the registry; to ask a running one directly, name it with --server URL";
+
+/// A firewall may hide the members. The command then reaches the nodes through the storage alone.
+const MEMBERS_ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The dispatcher that takes this process's commands.
 pub(crate) enum Endpoint {
@@ -40,7 +46,7 @@ impl Endpoint {
     /// Tries the registry's socket, then the storage itself, then the mailbox in it. Call [`Self::close`] at the end.
     pub(crate) async fn connect(config: &Config, instance: &str, access: Access) -> Result<Self> {
         // If no registry answers, none serves this root, or the lock will report it.
-        if let Ok(client) = socket(config, access).await {
+        if let Ok(client) = running_server(config, access).await {
             return Ok(Self::Server(client));
         }
 
@@ -108,7 +114,7 @@ impl Endpoint {
 
 /// The registry or cluster that serves the storage, for commands that need one.
 pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
-    match socket(config, Access::Write).await {
+    match running_server(config, Access::Write).await {
         Ok(client) => Ok(Some(client)),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             Err(error).context("run this command as the user of the registry")
@@ -117,20 +123,15 @@ pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
     }
 }
 
-/// Reaches a single registry on this machine, or a node on a full bucket. A remote command is in its server.
-async fn socket(config: &Config, access: Access) -> io::Result<AdminClient> {
+/// Reaches a server that answers at once. A remote command is in its server.
+async fn running_server(config: &Config, access: Access) -> io::Result<AdminClient> {
     if let Some(caller) = caller::get() {
         return Ok(caller.leader());
     }
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         // Only the leader of a cluster takes commands, and it may be on another machine.
-        let client = if metadata::is_cluster(config) {
-            Box::pin(socket_of_full_bucket(config)).await
-        } else if access == Access::Collect {
-            match Box::pin(socket_of_full_bucket(config)).await {
-                None => Box::pin(mailbox_with_socket(config)).await,
-                full => full,
-            }
+        let client = if metadata::is_cluster(config) || access == Access::Collect {
+            Box::pin(mailbox_of_running_server(config)).await
         } else {
             socket_of_bucket(config).await
         };
@@ -158,24 +159,44 @@ pub(crate) async fn fixed_socket(config: &Config) -> Option<AdminClient> {
     AdminClient::at(is_own.then_some(path)?).await
 }
 
-async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
-    let client = AdminClient::at(full::socket(config)?).await?;
-    let store = storage::open_unclaimed(config).await.ok()?;
-    let written = store.check_writes().await;
-    let is_refused = written.as_ref().is_err_and(StoreError::is_write_refused);
-    (is_refused || !Claim::is_made(&*store).await.ok()?).then_some(client)
-}
-
-/// `None` unless a single registry on this machine reads the mailbox. A read-only one does not.
-async fn mailbox_with_socket(config: &Config) -> Option<AdminClient> {
-    let AdminClient::Socket(path) = socket_of_bucket(config).await? else {
+/// Reaches the server of a bucket that can be woken directly, without first trying to claim the bucket. If the bucket takes no
+/// command, that is the socket of a server on this machine.
+async fn mailbox_of_running_server(config: &Config) -> Option<AdminClient> {
+    let local = socket_of_bucket(config).await;
+    let members = members_with_nodes(config).await;
+    if local.is_none() && members.is_none() {
         return None;
-    };
-    let mut mailbox = Mailbox::in_store(storage::open_unclaimed(config).await.ok()?);
-    mailbox.socket = Some(path);
+    }
 
+    let store = storage::open_unclaimed(config).await.ok()?;
+    let (written, holder) = tokio::join!(store.check_writes(), Claim::holder(&*store));
+    if written.as_ref().is_err_and(StoreError::is_write_refused) || matches!(holder, Ok(None)) {
+        return AdminClient::at(full::socket(config)?).await;
+    }
+
+    // A single registry may run with the configuration of a cluster.
+    let mut mailbox = Mailbox::in_store(store);
+    if holder.ok()??.starts_with(CLAIM_PREFIX) {
+        mailbox.members = members;
+    } else if let Some(AdminClient::Socket(path)) = local {
+        mailbox.socket = Some(path);
+    }
+
+    // A read-only registry refuses this, since it does not read the mailbox.
     mailbox.wake_directly().await.ok()?;
     Some(AdminClient::Mailbox(mailbox))
+}
+
+/// The members of the configured cluster, if they report a node at once. A read-only configuration sends them no command.
+async fn members_with_nodes(config: &Config) -> Option<Arc<dyn Metadata>> {
+    if !metadata::is_cluster(config) || config.storage.read_only {
+        return None;
+    }
+
+    let members = metadata::client(config, BUDGET).ok()?;
+    let view = timeout(MEMBERS_ANSWER_WITHIN, members.cluster_view()).await;
+    let has_nodes = !view.ok()?.ok()?.nodes.is_empty();
+    has_nodes.then(|| Arc::new(members) as _)
 }
 
 /// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.
@@ -193,7 +214,7 @@ async fn mailbox(config: &Config) -> Result<Option<AdminClient>> {
 
     let mut mailbox = Mailbox::in_store(store);
     // A single registry may run with the configuration of a cluster.
-    if holder.starts_with(roadstead_server::cluster::CLAIM_PREFIX)
+    if holder.starts_with(CLAIM_PREFIX)
         && let Ok(members) = metadata::client(config, BUDGET)
     {
         mailbox.members = Some(Arc::new(members));
