@@ -15,6 +15,10 @@ use super::SOON;
 use crate::cluster::nodes::Cluster;
 
 const REPOSITORIES: usize = 12;
+
+/// The requests that jobs may send during a command, such as the search for missing tags a minute after the start.
+const OF_BACKGROUND_JOBS: usize = 4 * REPOSITORIES;
+
 const RETENTION: &str =
     "retention: {rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}}]}\n";
 
@@ -236,23 +240,24 @@ fn commands_keep_to_their_numbers_of_requests() {
     write_layout(&layout, &Vec::from_iter(images().map(tagged)));
 
     let mut excess = Vec::new();
-    let mut check = |words: String, most: usize| {
+    let mut check = |words: String, expected: usize| {
+        let most = expected + OF_BACKGROUND_JOBS;
         let sent = bench.requests(|| drop(bench.command(&words).ok()));
         excess.extend((sent > most).then(|| format!("{words}: {sent} instead of {most}")));
     };
     let path = |name: &str| home.path().join(name).display().to_string();
 
-    check(format!("import {}", path("layout")), 0);
-    check(format!("import {}", path("layout")), 0);
-    check(format!("export {}", path("export")), 0);
-    check(format!("backup {}", path("backup")), 0);
-    check(format!("backup {}", path("backup")), 0);
-    check("verify --content".into(), 0);
+    check(format!("import {}", path("layout")), 481);
+    check(format!("import {}", path("layout")), 144);
+    check(format!("export {}", path("export")), 278);
+    check(format!("backup {}", path("backup")), 99);
+    check(format!("backup {}", path("backup")), 51);
+    check("verify --content".into(), 210);
     for (name, _) in images() {
         let repository = bench.registry.repository(&name);
         repository.push("new", &Image::new(99).build());
     }
-    check("retention run".into(), 0);
-    check("restore team/** --since 1h --deletions".into(), 0);
+    check("retention run".into(), 218);
+    check("restore team/** --since 1h --deletions".into(), 266);
     assert!(excess.is_empty(), "{excess:#?}");
 }

@@ -156,8 +156,10 @@ impl FileStore for SimulatedStore {
     fn kind(&self) -> StoreKind {
         StoreKind::Bucket
     }
-    async fn stat(&self, _path: &StorePath) -> Result<Stat> {
-        panic!("a path is checked alone")
+    async fn stat(&self, path: &StorePath) -> Result<Stat> {
+        let once_for_each_mark = &roadstead_storage_driver::layout::own::BACKUP_MARK;
+        assert_eq!(path, once_for_each_mark, "a path is checked alone");
+        Err(StoreError::NotFound(path.clone()))
     }
     async fn get(&self, path: &StorePath, _limit: usize) -> Result<Bytes> {
         assert!(

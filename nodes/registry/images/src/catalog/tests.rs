@@ -80,13 +80,13 @@ async fn a_later_page_costs_as_much_as_the_first() {
 
 #[tokio::test]
 async fn directories_that_a_client_may_not_see_are_not_read() {
-    let names = (0..500).map(|n| format!("team-{}/app-{n}", n % 10));
+    let names = (0..5000).map(|n| format!("team-{}/app-{n}", n % 10));
     let (catalog, listings) = counting(names).await;
-    let page = catalog.list("", 100, &Below("team-3/")).await.unwrap();
-    assert_eq!(page.items.len(), 50);
-    let few = listings.swap(0, Ordering::Relaxed);
-    let page = catalog.list("", 1000, &All).await.unwrap();
+    let page = catalog.list("", 1000, &Below("team-3/")).await.unwrap();
     assert_eq!(page.items.len(), 500);
+    let few = listings.swap(0, Ordering::Relaxed);
+    let page = catalog.list("", 10_000, &All).await.unwrap();
+    assert_eq!(page.items.len(), 5000);
     assert!(few * 5 < listings.load(Ordering::Relaxed), "{few}");
 }
 
