@@ -193,10 +193,10 @@ async fn members_with_nodes(config: &Config) -> Option<Arc<dyn Metadata>> {
         return None;
     }
 
-    let members = metadata::client(config, BUDGET).ok()?;
+    let members: Arc<dyn Metadata> = Arc::new(metadata::client(config, BUDGET).ok()?);
     let view = timeout(MEMBERS_ANSWER_WITHIN, members.cluster_view()).await;
     let has_nodes = !view.ok()?.ok()?.nodes.is_empty();
-    has_nodes.then(|| Arc::new(members) as _)
+    has_nodes.then_some(members)
 }
 
 /// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.

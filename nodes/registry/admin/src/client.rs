@@ -4,14 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use roadstead_commands::Request;
-use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
 use crate::codec::{self, COMMAND_LIMIT};
 use crate::mailbox::Mailbox;
-use crate::replies::{AdminError, OnReply, beside, read_replies};
+use crate::replies::{AdminError, OnReply};
 use crate::retention::RetentionCommand::{Mark, Restore};
-use crate::socket::{INTERRUPT, SOCKET};
+use crate::socket::{SOCKET, exchange_at};
 use crate::{AdminCommand, AdminReply, Envelope, Replies};
 
 /// Images and repairs that fit into one command.
@@ -73,27 +72,6 @@ impl AdminClient {
             Self::Socket(path) => exchange_at(path, sent, on_reply).await,
         }
     }
-}
-
-/// Sends a command to a socket, and reads its replies.
-pub(crate) async fn exchange_at(
-    socket: &Path,
-    sent: &Envelope,
-    on_reply: OnReply<'_>,
-) -> Result<(), AdminError> {
-    let mut stream = UnixStream::connect(socket).await?;
-    stream.write_all(&codec::line(sent)?).await?;
-
-    let (reader, mut writer) = stream.split();
-    let interrupting = async {
-        sent.interrupted.cancelled().await;
-        writer.write_u8(INTERRUPT).await
-    };
-    beside(
-        read_replies(&mut BufReader::new(reader), on_reply),
-        interrupting,
-    )
-    .await
 }
 
 async fn receive(mut replies: Replies, on_reply: OnReply<'_>) -> Result<(), AdminError> {

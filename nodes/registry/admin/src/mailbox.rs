@@ -32,9 +32,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::client::exchange_at;
 use crate::codec::{self, COMMAND_LIMIT};
 use crate::replies::{AdminError, OnReply, read_replies};
+use crate::socket::exchange_at;
 use crate::{AdminCommand, Envelope};
 
 const PREFIX: &str = "command-";

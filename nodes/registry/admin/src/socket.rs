@@ -1,4 +1,4 @@
-//! The server's end of a socket. Only the owner of its directory may open it. A client sends one command, and receives the
+//! Commands through a socket. Only the owner of its directory may open it. A client sends one command, and receives the
 //! replies.
 
 use std::io;
@@ -13,12 +13,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::{AdminCommand, AdminReply, Handler, codec};
+use crate::replies::{AdminError, OnReply, beside, read_replies};
+use crate::{AdminCommand, AdminReply, Envelope, Handler, codec};
 
 pub(crate) const SOCKET: &str = "admin.sock";
 
 /// The client sends this byte (Ctrl-C) to interrupt its command. A closed connection interrupts nothing.
-pub(crate) const INTERRUPT: u8 = 3;
+const INTERRUPT: u8 = 3;
 
 /// Concurrent clients, with those that have left a waiting collection. Further connections are closed.
 const CLIENTS: usize = 256;
@@ -78,6 +79,27 @@ impl AdminSocket {
             tracing::debug!(%error, "could not remove the socket for commands");
         }
     }
+}
+
+/// Sends a command to a socket, and reads its replies.
+pub(crate) async fn exchange_at(
+    socket: &Path,
+    sent: &Envelope,
+    on_reply: OnReply<'_>,
+) -> Result<(), AdminError> {
+    let mut stream = UnixStream::connect(socket).await?;
+    stream.write_all(&codec::line(sent)?).await?;
+
+    let (reader, mut writer) = stream.split();
+    let interrupting = async {
+        sent.interrupted.cancelled().await;
+        writer.write_u8(INTERRUPT).await
+    };
+    beside(
+        read_replies(&mut BufReader::new(reader), on_reply),
+        interrupting,
+    )
+    .await
 }
 
 /// Creates the socket under another name, until only its owner may open it.
