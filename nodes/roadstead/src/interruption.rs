@@ -26,7 +26,7 @@ pub(crate) fn listen() -> Result<CancellationToken> {
 }
 
 /// After a signal, ends the process by it: only then does a shell leave its loop. A container's first process cannot.
-pub(crate) fn pass_on(ended: Result<()>) -> Result<()> {
+pub(crate) fn pass_on<T>(ended: Result<T>) -> Result<T> {
     if let Some(number) = RECEIVED.get().filter(|_| std::process::id() != 1) {
         ended.as_ref().err().into_iter().for_each(crate::log::fatal);
         signal_hook::low_level::emulate_default_handler(*number)?;

@@ -16,9 +16,12 @@ use tokio::time::timeout;
 
 use crate::command_line::options::UsageError;
 use crate::output::{self, Output};
-use crate::{process, progress};
+use crate::{interruption, process, progress};
 
 const NO_END: &str = "the connection ended before the command finished; it may have made changes or still be running, so check before you repeat it";
+
+/// The closed connection stops the command, so its last lines cannot arrive.
+const INTERRUPTED: &str = "interrupted: the registry may have made more changes than are listed; `roadstead history` shows those of tags";
 
 pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<ExitCode> {
     let url = parse(server).map_err(|reason| UsageError(format!("--server: {reason}")))?;
@@ -33,8 +36,7 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
     }
     let words = std::env::args_os().skip(1);
     let words: Vec<String> = words.map(|it| it.to_string_lossy().into()).collect();
-    process::block_on(async {
-        let mut request = remote::request(&url.to_string(), login(&url).await?, &words)?;
+    let exchange = async |mut request: http::Request<_>| {
         if io::stderr().is_terminal() {
             let headers = request.headers_mut();
             headers.insert(PROGRESS_HEADER, HeaderValue::from_static("1"));
@@ -54,7 +56,17 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
             bail!("{url}: {}{hint}", refusal(response).await);
         }
         follow(response.into_body(), output).await
-    })
+    };
+
+    let ended = process::block_on(async {
+        let request = remote::request(&url.to_string(), login(&url).await?, &words)?;
+        let interrupted = interruption::listen()?;
+        let ended = interrupted
+            .run_until_cancelled(Box::pin(exchange(request)))
+            .await;
+        ended.context(INTERRUPTED)?
+    });
+    interruption::pass_on(ended)
 }
 
 fn hint(error: &Error) -> &'static str {

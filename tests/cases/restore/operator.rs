@@ -156,7 +156,11 @@ fn ctrl_c_stops_a_remote_restoration() {
     )
     .unwrap();
     let words = format!("--server {} {RESTORE_ALL}", registry.url());
-    let _command = interrupt_midway(&registry, &words);
+    let mut command = interrupt_midway(&registry, &words);
+    let status = wait_for("the command ends", DEADLINE, || command.ended());
+    assert_eq!(status.signal(), Some(Signal::INT.as_raw()));
+    assert!(command.log().contains("more changes than are listed"));
+
     let has_stopped = || registry.log().contains("command was interrupted");
     wait_until("the registry logs the stop", DEADLINE, has_stopped);
     assert!(stored_tags(&registry) < IN_DIRECTORY);
