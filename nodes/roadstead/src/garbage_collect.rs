@@ -343,7 +343,7 @@ impl Collection<'_> {
                     // An operator who has just deleted content expects it in this number.
                     let seconds = grace.as_secs();
                     self.print(format_args!(
-                        "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now; to remove it at once, stop the registry first, or reduce gc.grace"
+                        "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now"
                     ))?;
                     self.print("with --now, the registry frees the space within two minutes")?;
                 }

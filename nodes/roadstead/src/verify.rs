@@ -96,7 +96,11 @@ pub(crate) fn run(
 }
 
 fn load_and_verify(options: &VerifyArguments, path: Option<PathBuf>) -> Result<Verification> {
-    let mut config = configuration::load_for_command(path)?;
+    let mut config = match options.backup {
+        // The default settings do for a backup, so they need no warning.
+        Some(_) => configuration::load_expecting(path, None)?,
+        None => configuration::load_for_command(path)?,
+    };
     if let Some(target) = &options.backup {
         config.storage.driver = crate::backup::target::load(target)?.storage.driver;
         config.storage.read_only = true;

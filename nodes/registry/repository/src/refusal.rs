@@ -137,7 +137,7 @@ impl CollectRefusal {
                 "Use the newest version that has served the storage, or remove the file's directory and mark the images in use again"
             }
             Self::BackupTarget => {
-                "To free space, back up with a lower --keep. To give up these backups and use the storage only for a registry, remove this directory"
+                "To free space, back up with a lower --keep. To give up these backups and use the storage only for a registry, remove its directory roadstead/snapshots"
             }
             Self::DamagedList => {
                 "Use the newest version that has served the storage, or remove the file: its tags cannot be restored then"

@@ -436,10 +436,10 @@ async fn wait_out(
     });
     while began.elapsed() < left {
         if let Some(waited) = silent_for.take_if(|it| *it <= began.elapsed()) {
-            let left = left.saturating_sub(waited);
+            let seconds = left.saturating_sub(waited).as_secs();
             tracing::info!(
                 host = other.host,
-                "another server may hold the storage; waiting up to {left:?} for its claim to expire"
+                "another server may hold the storage; waiting up to {seconds} s for its claim to expire"
             );
         }
         sleep(POLL_INTERVAL).await;
