@@ -20,7 +20,7 @@ const LEVELS: usize = 4;
 const LONGEST: usize = 6 * ("sha512:".len() + 128) + 2;
 
 /// The digests in a manifest.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct References {
     /// The config, and then the layers and all other digests outside `manifests` and `subject`.
     pub blobs: Vec<Digest>,

@@ -7,12 +7,15 @@ mod ended;
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use roadstead_content::{Backend, CollectionView};
 use roadstead_metadata_client::{GcObject, Timestamp};
 use roadstead_oci::{Digest, Name};
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 use ended::EndedPushes;
 
@@ -83,11 +86,12 @@ pub(super) async fn links(
         }
     }
 
-    let mut open = HashSet::new();
-    for (name, repository) in repositories {
-        open.extend(repository.open_links(backend, &name, now).await);
-    }
-    open
+    let reads = repositories.iter().map(|(name, repository)| {
+        let reading = repository.open_links(backend, name, now);
+        reading.map(Ok::<_, Infallible>)
+    });
+    let Ok(open) = run_side_by_side(ITEMS_AT_ONCE, reads).boxed().await;
+    open.into_iter().flatten().collect()
 }
 
 /// A link that no image needs. An unknown time is 0.

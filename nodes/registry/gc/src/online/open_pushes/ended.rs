@@ -1,13 +1,15 @@
 //! Reads from the journal which pushes to a repository have ended.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
+use futures::FutureExt as _;
 use roadstead_content::Backend;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, References};
 use roadstead_repository::CollectError;
 use roadstead_repository::manifests::READ_LIMIT;
 use roadstead_storage_driver::{StoreError, layout};
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 #[derive(Debug, Default)]
 pub(super) struct EndedPushes {
@@ -42,15 +44,21 @@ impl EndedPushes {
             }
         }
 
-        let mut pushes = Self::with_parts(backend, pushed).await?;
+        let mut named = BTreeSet::from_iter(pushed.iter().map(|(_, digest)| digest));
+        if !untagged.is_empty() {
+            named.extend(untagged.iter().chain(&removed).map(|(_, digest)| digest));
+        }
+        let manifests = &StoredManifests::read_ahead(backend, named).await?;
+
+        let mut pushes = Self::with_parts(manifests, pushed).await?;
         if untagged.is_empty() {
             return Ok(pushes);
         }
 
         // A manifest without a tag waits for its index, unless the image that it refers to was removed afterwards.
-        let removed = Self::with_parts(backend, removed).await?.ended;
+        let removed = Self::with_parts(manifests, removed).await?.ended;
         for (at, digest) in untagged {
-            let mut parts = pushes.references(backend, &digest, at).await?;
+            let mut parts = pushes.references(manifests, &digest, at).await?;
             let is_subject_removed = parts
                 .subjects
                 .iter()
@@ -93,7 +101,7 @@ impl EndedPushes {
 
     /// These manifests and all below them, each with the latest time of a manifest above it.
     async fn with_parts(
-        backend: &Backend,
+        manifests: &StoredManifests<'_>,
         mut pending: Vec<(Timestamp, Digest)>,
     ) -> Result<Self, StoreError> {
         let mut pushes = Self::default();
@@ -103,7 +111,7 @@ impl EndedPushes {
                 continue;
             }
 
-            let parts = pushes.references(backend, &digest, at).await?;
+            let parts = pushes.references(manifests, &digest, at).await?;
             pending.extend(parts.manifests.into_iter().map(|manifest| (at, manifest)));
             for part in parts.blobs.into_iter().chain([digest]) {
                 pushes.ended.entry(part).or_insert(at);
@@ -115,17 +123,51 @@ impl EndedPushes {
     /// Reads the references of a manifest. If its bytes are gone, it has none, and its push counts for `last_unknown`.
     async fn references(
         &mut self,
-        backend: &Backend,
+        manifests: &StoredManifests<'_>,
         digest: &Digest,
         pushed: Timestamp,
     ) -> Result<References, StoreError> {
-        let bytes = backend
-            .store
-            .get_lenient(&layout::blob_data(digest), READ_LIMIT)
-            .await?;
-        if bytes.is_none() {
+        let references = manifests.references(digest).await?;
+        if references.is_none() {
             self.last_unknown = self.last_unknown.max(pushed);
         }
-        Ok(References::of(&bytes.unwrap_or_default()))
+        Ok(references.unwrap_or_default())
     }
+}
+
+/// Reads manifests; those that the journal names, side by side.
+struct StoredManifests<'a> {
+    backend: &'a Backend,
+    known: HashMap<Digest, Option<References>>,
+}
+
+impl<'a> StoredManifests<'a> {
+    async fn read_ahead(
+        backend: &'a Backend,
+        digests: BTreeSet<&Digest>,
+    ) -> Result<Self, StoreError> {
+        let reads = digests
+            .iter()
+            .map(|digest| read_references(backend, digest));
+        let read = run_side_by_side(ITEMS_AT_ONCE, reads).boxed().await?;
+        let known = digests.into_iter().cloned().zip(read).collect();
+        Ok(Self { backend, known })
+    }
+
+    async fn references(&self, digest: &Digest) -> Result<Option<References>, StoreError> {
+        match self.known.get(digest) {
+            Some(known) => Ok(known.clone()),
+            None => read_references(self.backend, digest).await,
+        }
+    }
+}
+
+/// `None` if the bytes of the manifest are gone.
+async fn read_references(
+    backend: &Backend,
+    digest: &Digest,
+) -> Result<Option<References>, StoreError> {
+    let path = layout::blob_data(digest);
+    let bytes = backend.store.get_lenient(&path, READ_LIMIT).await?;
+    Ok(bytes.map(|bytes| References::of(&bytes)))
 }
