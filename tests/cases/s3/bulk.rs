@@ -6,8 +6,8 @@ use roadstead_tests::fault_proxy::is_for_image;
 use roadstead_tests::image::layout;
 use roadstead_tests::registry::command;
 use roadstead_tests::{
-    Content, Family, FaultProxy, Image, Options, ProxyFault, Registry, Run, Seaweed, scratch,
-    seaweed, wait_until,
+    Content, Family, FaultProxy, Image, MockUpstream, Options, ProxyFault, Registry, Run, Seaweed,
+    scratch, seaweed, wait_until,
 };
 use serde_json::json;
 
@@ -260,4 +260,28 @@ fn commands_keep_to_their_numbers_of_requests() {
     check("retention run".into(), 218);
     check("restore team/** --since 1h --deletions".into(), 266);
     assert!(excess.is_empty(), "{excess:#?}");
+}
+
+#[test]
+fn an_eviction_from_a_mirror_lists_no_other_blobs() {
+    let (seaweed, upstream) = (Seaweed::start(), MockUpstream::start());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "evict");
+    let mirrors = format!("mirrors: {{hub: {{remoteurl: '{}'}}}}\n", upstream.url());
+    let registry = Registry::roadstead(Options::default().storage(storage).yaml(&mirrors));
+    let mirror = |verb: &str| {
+        let run = command()
+            .args(["mirror", verb, "--config"])
+            .arg(registry.config());
+        run.args(images().map(|(name, _)| format!("hub/{name}:v1")))
+            .ok()
+            .text()
+    };
+    for (name, image) in images() {
+        upstream.push(&name, "v1", &image);
+    }
+    mirror("prefetch");
+
+    proxy.set(ProxyFault::Denied("GET", "%2Fv2%2Fblobs%2F"));
+    assert_names_in_order(&mirror("evict"));
 }

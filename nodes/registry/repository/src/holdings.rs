@@ -1,11 +1,12 @@
 //! The content of a mirror's repository, and the part of it that the mirror has fetched.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_util::{REQUESTS_AT_ONCE, run_side_by_side};
 
 use crate::blobs::BlobDirectory;
 use crate::digest_ids::{DigestId, DigestSet};
@@ -207,11 +208,8 @@ impl Inventory {
         repositories: Vec<CachedRepository>,
     ) -> Result<CachedContent, CollectError> {
         let mut wanted = DigestSet::default();
-        for repository in &repositories {
-            let manifests = repository.manifests.iter().map(|manifest| &manifest.link);
-            for link in manifests.chain(&repository.layers) {
-                wanted.add(link.content);
-            }
+        for id in linked_content(&repositories) {
+            wanted.add(id);
         }
         let mut content = CachedContent {
             repositories,
@@ -227,6 +225,28 @@ impl Inventory {
             }
         }
         Ok(content)
+    }
+
+    /// As [`with_sizes`](Self::with_sizes), for a small part of the store: it looks up each blob, and counts none.
+    pub async fn with_own_sizes(
+        &self,
+        store: &dyn Driver,
+        repositories: Vec<CachedRepository>,
+    ) -> Result<CachedContent, CollectError> {
+        let wanted = BTreeSet::from_iter(linked_content(&repositories));
+        let lookups = wanted.into_iter().map(|id| async move {
+            let stat = store
+                .stat_optional(&layout::blob_data(&self.digest(id)))
+                .await?;
+            Ok::<_, StoreError>(stat.map(|stat| (id, stat.size)))
+        });
+        let sizes = run_side_by_side(REQUESTS_AT_ONCE, lookups).boxed().await?;
+
+        Ok(CachedContent {
+            repositories,
+            sizes: sizes.into_iter().flatten().collect(),
+            blobs: 0,
+        })
     }
 
     fn cached(&mut self, view: &RepositoryView, layers: &LinkListing) -> Option<CachedRepository> {
@@ -322,4 +342,11 @@ impl Inventory {
             records,
         })
     }
+}
+
+fn linked_content(repositories: &[CachedRepository]) -> impl Iterator<Item = DigestId> {
+    repositories.iter().flat_map(|repository| {
+        let manifests = repository.manifests.iter().map(|manifest| &manifest.link);
+        manifests.chain(&repository.layers).map(|link| link.content)
+    })
 }

@@ -71,10 +71,12 @@ impl MirrorCaches {
             holdings.remove_stale_records(store, self.now()).await?;
         }
         let (cached, unmanaged) = split(all);
-        if *scope == self.repositories {
+        let cached = if *scope == self.repositories {
             self.report_unmanaged(&unmanaged);
-        }
-        let cached = inventory.with_sizes(store, cached).await?;
+            inventory.with_sizes(store, cached).await?
+        } else {
+            inventory.with_own_sizes(store, cached).await?
+        };
         Ok((cached, !unmanaged.is_empty()))
     }
 
