@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 use roadstead_commands::ImageStatus;
 use roadstead_content::Content;
 use roadstead_images::RepositoryNames;
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Tag};
 use roadstead_repository::{read_revisions, tag_names};
 use roadstead_tag_rules::subject_of;
+use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 use serde_json::{Value, json};
 
 use super::batch::OpenBatch;
@@ -18,9 +18,6 @@ use super::{Receiver, send};
 use crate::error::ArchiveError;
 use crate::image::{Image, Part, PartKind, Root, may_be_manifest};
 use crate::report::{Observer, Tracker};
-
-/// Manifests that are read at a time.
-const AT_ONCE: usize = 16;
 
 /// Brings the tags up to date in all repositories but mirrors. `content` is only read. Without a receiver it is a dry
 /// run.
@@ -44,15 +41,19 @@ pub async fn tag_referrers(
             repository.manifests.sort_unstable();
             Ok::<_, ArchiveError>((Box::pin(repository.subjects()).await?, repository))
         });
-        let (read, mut all) = (try_join_all(reads).await?, Vec::new());
+        let (read, mut all) = (run_side_by_side(ITEMS_AT_ONCE, reads).await?, Vec::new());
         for (subjects, repository) in &read {
             all.extend(subjects.iter().map(|it| (repository, it)));
         }
-        for subjects in all.chunks(AT_ONCE) {
+        for subjects in all.chunks(ITEMS_AT_ONCE) {
             let lists = subjects
                 .iter()
                 .map(|(repository, (subject, referrers))| repository.list(subject, referrers));
-            for (mut image, status, bytes) in try_join_all(lists).await?.into_iter().flatten() {
+            for (mut image, status, bytes) in run_side_by_side(ITEMS_AT_ONCE, lists)
+                .await?
+                .into_iter()
+                .flatten()
+            {
                 let (Some(receiver), Some(bytes)) = (&receiver, bytes) else {
                     tracker.end(&image, status);
                     continue;
@@ -119,16 +120,19 @@ impl SignedRepository<'_> {
         let tags = tags.iter().filter(|it| !it.name.contains('.'));
         let named = tags.filter_map(|it| subject_of(&it.name.parse().ok()?));
         let mut subjects: BTreeMap<_, _> = named.map(|it| (it, Vec::new())).collect();
-        for digests in self.manifests.chunks(AT_ONCE) {
-            let read = try_join_all(digests.iter().map(|it| self.read(it))).await?;
-            for (digest, read) in digests.iter().zip(read) {
-                if let Some(subject) = read.and_then(|(manifest, _)| manifest.subject) {
-                    subjects
-                        .entry(subject.digest)
-                        .or_default()
-                        .push(digest.clone());
-                }
-            }
+
+        let reads = self.manifests.iter().map(async |digest| {
+            let read = self.read(digest).await?;
+            Ok::<_, ArchiveError>(
+                read.and_then(|(manifest, _)| Some((manifest.subject?.digest, digest))),
+            )
+        });
+        for (subject, referrer) in run_side_by_side(ITEMS_AT_ONCE, reads)
+            .await?
+            .into_iter()
+            .flatten()
+        {
+            subjects.entry(subject).or_default().push(referrer.clone());
         }
         Ok(subjects.into_iter().collect())
     }
@@ -194,13 +198,15 @@ impl SignedRepository<'_> {
         let stored = index["manifests"].as_array().into_iter().flatten();
         let kept = stored.zip(&listed).filter(|(_, digest)| self.has(digest));
         let mut entries: Vec<Value> = kept.map(|(entry, _)| entry.clone()).collect();
-        for digest in referrers.iter().filter(|it| !listed.contains(it)) {
-            if let Some((manifest, bytes)) = self.read(digest).await? {
-                entries.push(json!(
-                    manifest.as_referrer(digest.clone(), bytes.len() as u64)
-                ));
-            }
-        }
+        let unlisted = referrers.iter().filter(|it| !listed.contains(it));
+        let reads = unlisted.map(async |digest| {
+            let read = self.read(digest).await?;
+            let entry = read
+                .map(|(manifest, bytes)| manifest.as_referrer(digest.clone(), bytes.len() as u64));
+            Ok::<_, ArchiveError>(entry)
+        });
+        let new = run_side_by_side(ITEMS_AT_ONCE, reads).await?;
+        entries.extend(new.into_iter().flatten().map(|entry| json!(entry)));
         index["manifests"] = entries.into();
         let bytes = Bytes::from(index.to_string());
         let status = current.map_or(ImageStatus::Imported, ImageStatus::Replaced);

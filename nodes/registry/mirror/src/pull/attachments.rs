@@ -6,6 +6,7 @@
 //! A failure here is no outage of the upstream: some registries fail only these requests.
 
 use futures::FutureExt as _;
+use futures::future::join;
 use roadstead_oci::{Descriptor, Digest, Reference, Tag};
 use roadstead_upstream::{PullError, PullIdentity, retry_limited};
 use roadstead_util::run_side_by_side;
@@ -100,11 +101,17 @@ impl<'a> AttachmentSearch<'a> {
             tags.extend(tag.map(|tag| (ending, tag)));
         }
         let lookups = tags.iter().map(|(_, tag)| self.has_tag(tag, subject));
-        let answers = run_side_by_side(tags.len(), lookups).boxed().await?;
+        let upstream = &repository.mirror.upstream;
+        let by_api = self.send(|| upstream.referrers_by_api(&repository.upstream, subject));
+        let (answers, by_api) = join(
+            run_side_by_side(tags.len(), lookups).boxed(),
+            Box::pin(by_api),
+        )
+        .await;
 
         let mut found = Vec::new();
         let mut has_referrers_tag = None;
-        for ((ending, tag), answer) in tags.into_iter().zip(answers) {
+        for ((ending, tag), answer) in tags.into_iter().zip(answers?) {
             let Some(exists) = answer else {
                 continue;
             };
@@ -123,7 +130,7 @@ impl<'a> AttachmentSearch<'a> {
             }
         }
 
-        if let Some(listed) = self.referrers(subject, has_referrers_tag).await? {
+        if let Some(listed) = self.referrers(subject, by_api, has_referrers_tag).await? {
             found.extend(listed.iter().map(|referrer| referrer.digest.clone()));
             let question = Question::Referrers(subject.clone());
             let answer = Answer {
@@ -150,13 +157,11 @@ impl<'a> AttachmentSearch<'a> {
     async fn referrers(
         &self,
         subject: &Digest,
+        by_api: Result<Option<Vec<Descriptor>>, PullError>,
         mut has_referrers_tag: Option<bool>,
     ) -> Result<Option<Vec<Descriptor>>, PullError> {
         let repository = self.repository;
-        let upstream = &repository.mirror.upstream;
-
-        let request = || upstream.referrers_by_api(&repository.upstream, subject);
-        match self.send(request).await {
+        match by_api {
             Ok(None) => {}
             // Some servers answer an unknown path with a page. Another attempt would get the same.
             Err(PullError::Invalid(_)) => return Ok(None),
