@@ -15,10 +15,6 @@ use super::SOON;
 use crate::cluster::nodes::Cluster;
 
 const REPOSITORIES: usize = 12;
-
-/// The requests that jobs may send during a command, such as the search for missing tags a minute after the start.
-const OF_BACKGROUND_JOBS: usize = 4 * REPOSITORIES;
-
 const RETENTION: &str =
     "retention: {rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}}]}\n";
 
@@ -231,17 +227,21 @@ fn a_command_wakes_the_leader_without_waiting_for_its_poll_of_the_bucket() {
     }
 }
 
+/// The registry is stopped, so that none of its jobs adds requests.
 #[test]
 fn commands_keep_to_their_numbers_of_requests() {
-    let bench = Bench::new();
+    let mut bench = Bench::new();
+    bench.registry.stop();
     let home = scratch();
-    let layout = home.path().join("layout");
-    let tagged = |(name, image)| (format!("{name}:old"), image);
-    write_layout(&layout, &Vec::from_iter(images().map(tagged)));
+    let old = images().map(|(name, image)| (format!("{name}:old"), image));
+    write_layout(&home.path().join("layout"), &Vec::from_iter(old));
+    let new = images().map(|(name, _)| (format!("{name}:new"), Image::new(99).build()));
+    write_layout(&home.path().join("new"), &Vec::from_iter(new));
 
     let mut excess = Vec::new();
-    let mut check = |words: String, expected: usize| {
-        let most = expected + OF_BACKGROUND_JOBS;
+    let mut check = |words: String, counted: usize| {
+        // The driver repeats a request that a busy store fails.
+        let most = counted + 5;
         let sent = bench.requests(|| drop(bench.command(&words).ok()));
         excess.extend((sent > most).then(|| format!("{words}: {sent} instead of {most}")));
     };
@@ -253,12 +253,9 @@ fn commands_keep_to_their_numbers_of_requests() {
     check(format!("backup {}", path("backup")), 99);
     check(format!("backup {}", path("backup")), 51);
     check("verify --content".into(), 210);
-    for (name, _) in images() {
-        let repository = bench.registry.repository(&name);
-        repository.push("new", &Image::new(99).build());
-    }
-    check("retention run".into(), 218);
-    check("restore team/** --since 1h --deletions".into(), 266);
+    bench.command(&format!("import {}", path("new"))).ok();
+    check("retention run".into(), 230);
+    check("restore team/** --since 1h --deletions".into(), 290);
     assert!(excess.is_empty(), "{excess:#?}");
 }
 
