@@ -261,7 +261,8 @@ fn commands_keep_to_their_numbers_of_requests() {
 
 #[test]
 fn an_eviction_from_a_mirror_lists_no_other_blobs() {
-    let (seaweed, upstream) = (Seaweed::start(), MockUpstream::start());
+    let seaweed = Seaweed::start();
+    let upstream = MockUpstream::start();
     let proxy = FaultProxy::to(seaweed.addr());
     let storage = seaweed::storage(&proxy.addr().to_string(), "evict");
     let mirrors = format!("mirrors: {{hub: {{remoteurl: '{}'}}}}\n", upstream.url());

@@ -41,7 +41,9 @@ pub async fn tag_referrers(
             repository.manifests.sort_unstable();
             Ok::<_, ArchiveError>((Box::pin(repository.subjects()).await?, repository))
         });
-        let (read, mut all) = (run_side_by_side(ITEMS_AT_ONCE, reads).await?, Vec::new());
+        let read = run_side_by_side(ITEMS_AT_ONCE, reads).await?;
+
+        let mut all = Vec::new();
         for (subjects, repository) in &read {
             all.extend(subjects.iter().map(|it| (repository, it)));
         }
