@@ -78,6 +78,9 @@ cluster:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
+      - maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
     podAnnotations: {}
     podLabels: {}
     extraEnvVars: []
@@ -324,6 +327,9 @@ priorityClassName: ""
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+  - maxSkew: 1
+    topologyKey: topology.kubernetes.io/zone
     whenUnsatisfiable: ScheduleAnyway
 # Longer than http.lameduck (8 s, since /readyz is asked) and http.draintimeout together.
 terminationGracePeriodSeconds: 75

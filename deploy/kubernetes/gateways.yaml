@@ -84,6 +84,12 @@ spec:
           maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
+        - labelSelector:
+            matchLabels:
+              app: gateways
+          maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
       # Longer than preStop, gateway.timeouts.lameduck and gateway.timeouts.drain together.
       terminationGracePeriodSeconds: 90
       initContainers:

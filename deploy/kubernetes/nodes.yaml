@@ -51,6 +51,12 @@ spec:
           maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
+        - labelSelector:
+            matchLabels:
+              app: nodes
+          maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
       # Longer than http.lameduck (8 s, since /readyz is asked) and http.draintimeout together.
       terminationGracePeriodSeconds: 75
       initContainers:

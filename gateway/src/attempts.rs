@@ -283,6 +283,10 @@ impl<'c> Attempts<'c> {
             for other in failing.filter(|other| !Arc::ptr_eq(other, &node)) {
                 avoid(&other);
             }
+            // The time of a write also depends on its client and its size.
+            if matches!(self.call.method, Method::GET | Method::HEAD) {
+                self.gateway.pool.record_response_time(began.elapsed());
+            }
             return;
         }
 

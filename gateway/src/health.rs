@@ -18,9 +18,9 @@ use crate::discovery::NodeInfo;
 use crate::expectation;
 use crate::options::GatewayOptions;
 use crate::pool::NodePool;
-use crate::readiness::ReadinessCheck;
+use crate::readiness::{ReadinessCheck, storage_delay};
 use crate::responses::API_VERSION;
-use crate::upstream_node::{NodeState, UpstreamNode};
+use crate::upstream_node::{Measurement, NodeState, UpstreamNode};
 
 /// The first interval of checks on an unhealthy node, which doubles up to the configured one.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -113,11 +113,22 @@ impl NodeCheck {
             };
             // Random, so that several gateways do not check in step.
             let pause = jitter(pause, 0.8..1.2);
+            let waiting = async { tokio::join!(tokio::time::sleep(pause), self.measure_storage()) };
             is_requested = tokio::select! {
-                () = tokio::time::sleep(pause) => false,
+                _ = waiting => false,
                 () = self.node.check_now.notified() => true,
             };
         }
+    }
+
+    async fn measure_storage(&self) {
+        let Self { pool, node, .. } = self;
+        let mut delay = None;
+        if node.state() == NodeState::Up && node.penalties.is_ready() && pool.measures_storages() {
+            let measuring = storage_delay(&pool.connector, node, self.settings.timeout);
+            delay = Box::pin(measuring).await;
+        }
+        pool.record_delay(node, Measurement::Storage, delay);
     }
 
     /// A node that has requests, or whose state is about to change, is never left out.
@@ -127,7 +138,8 @@ impl NodeCheck {
             NodeState::Suspect => false,
             NodeState::Down => self.good == 0 && !self.is_announced,
         };
-        let may_wait = self.is_sampled && is_settled && self.node.in_flight() == 0;
+        let is_unused = self.node.in_flight() == 0 && !self.node.delays.is_slow();
+        let may_wait = self.is_sampled && is_settled && is_unused;
         !may_wait || fastrand::usize(..self.pool.all().len().max(1)) < SAMPLE
     }
 
@@ -160,6 +172,9 @@ impl NodeCheck {
                 &self.node.info.host,
             ))
         });
+        self.pool
+            .record_delay(&self.node, Measurement::HealthCheck, Some(began.elapsed()));
+
         let has_timed_out = matches!(result, CheckResult::Unhealthy(_))
             && began.elapsed() >= timeout.min(self.pool.connector.connect_within);
         if !has_timed_out {

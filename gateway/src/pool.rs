@@ -2,6 +2,7 @@
 
 mod announcement;
 mod listing;
+mod slow_nodes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,6 +68,7 @@ struct NodeRank {
     is_tried: bool,
     /// It has recently failed a request that another node served.
     is_avoided: bool,
+    is_slow: bool,
 }
 
 /// A node in the draw for a request.
@@ -97,6 +99,7 @@ pub(crate) struct NodePool {
     last_healthy: Mutex<Instant>,
     /// The last failed health check of any node, or else the start.
     last_failed_check: Mutex<Instant>,
+    last_slow_response: Mutex<Option<Instant>>,
     pub(crate) metrics: GatewayMetrics,
     /// Ends the health checks.
     pub(crate) closed: CancellationToken,
@@ -120,6 +123,7 @@ impl NodePool {
             // The first health checks are running: early requests wait for them.
             last_healthy: Mutex::new(Instant::now()),
             last_failed_check: Mutex::new(Instant::now()),
+            last_slow_response: Mutex::default(),
             metrics,
             closed: CancellationToken::new(),
         })
@@ -287,6 +291,7 @@ impl NodePool {
             is_full,
             is_tried: !is_untried(node, tried),
             is_avoided,
+            is_slow: node.delays.is_slow(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use roadstead_http_server::responses::STORAGE_MILLIS;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
@@ -95,4 +96,23 @@ impl ReadinessCheck {
             _ => (Ready, String::new()),
         })
     }
+}
+
+/// How long the node's storage takes to answer it. `None` if the node does not tell.
+pub(crate) async fn storage_delay(
+    connector: &UpstreamConnector,
+    node: &UpstreamNode,
+    timeout: Duration,
+) -> Option<Duration> {
+    let asking = health::ask(connector, node, Request::get("/readyz?storage=true"));
+    let Ok(response) = tokio::time::timeout(timeout, asking).await else {
+        return Some(timeout);
+    };
+
+    let response = response.ok()?;
+    let millis = response.headers().get(STORAGE_MILLIS)?.to_str().ok()?;
+    millis
+        .parse()
+        .ok()
+        .map(|millis| Duration::from_millis(millis).min(timeout))
 }

@@ -140,6 +140,7 @@ fn nodes(gateway: &Gateway) -> serde_json::Value {
             NodeState::Up if node.penalties.is_degraded() => "degraded",
             NodeState::Up if !node.penalties.is_ready() => "unready",
             NodeState::Up if node.penalties.is_avoided() => "failing",
+            NodeState::Up if node.delays.is_lastingly_slow() => "slow",
             NodeState::Up => "up",
             NodeState::Suspect => "suspect",
             NodeState::Down if node.is_foreign.load(Ordering::Relaxed) => "foreign",

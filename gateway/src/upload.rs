@@ -17,7 +17,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LOCATION, RANGE};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
-use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::body::{Body as Incoming, UPLOAD_END};
 use roadstead_oci::{Algorithm, ContentRange, Digest};
 use roadstead_util::BUFFERS;
 
@@ -160,8 +160,13 @@ impl UploadForwarder {
 
     /// Sends the body as `PATCH` requests.
     async fn send_chunks(&mut self) -> ForwardResult {
+        // With this header, a node can refuse a body that is too long before its first byte.
+        let start_and_length = self.location.offset().zip(self.call.length);
+        let end = start_and_length.map(|(start, length)| start.saturating_add(length));
+        let headers = Vec::from_iter(end.map(|end| (UPLOAD_END, HeaderValue::from(end))));
+
         loop {
-            let acknowledged = self.send_chunk().await?;
+            let acknowledged = self.send_chunk(&headers).await?;
             self.buffer.clear();
 
             let status = acknowledged.status();
@@ -180,14 +185,14 @@ impl UploadForwarder {
     }
 
     /// Sends one chunk to one node after the other until one has stored it.
-    async fn send_chunk(&mut self) -> ForwardResult {
-        let options = self.feed_options(true);
+    async fn send_chunk(&mut self, headers: &[(HeaderName, HeaderValue)]) -> ForwardResult {
         let call = Arc::clone(&self.call);
         let mut attempts = Self::attempts(&call);
         let mut refusal = None;
 
         loop {
-            let request = self.request(&Method::PATCH, &self.location.target(), &[]);
+            let options = self.feed_options(true);
+            let request = self.request(&Method::PATCH, &self.location.target(), headers);
             match self.attempt(&mut attempts, request, options).await {
                 ChunkResult::Final(result) => return result,
                 ChunkResult::Retry(response) => refusal = response.or(refusal),
@@ -251,10 +256,13 @@ impl UploadForwarder {
         replay::replay(&self.call, || request.clone().map(|()| Body::empty())).await
     }
 
+    /// Chunks end at multiples of their size, also after a shorter one. A bucket then joins them without a download.
     fn feed_options(&self, in_chunks: bool) -> FeedOptions {
+        let size = self.call.gateway.options.settings.limits.chunk;
+        let since_last = self.location.offset().unwrap_or(0) % size as u64;
         FeedOptions {
             in_chunks,
-            chunk: self.call.gateway.options.settings.limits.chunk,
+            chunk: size - usize::try_from(since_last).unwrap_or(0),
             idle: self.call.gateway.options.settings.timeouts.idle,
         }
     }

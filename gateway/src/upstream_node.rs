@@ -12,6 +12,7 @@
 
 mod connect_turns;
 mod idle_connections;
+mod node_delays;
 mod node_penalties;
 
 use std::sync::Arc;
@@ -30,6 +31,8 @@ use crate::discovery::{ExpectedProof, NodeInfo};
 use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
 pub use idle_connections::limit_idle_connections;
+pub(crate) use node_delays::Measurement;
+use node_delays::NodeDelays;
 use node_penalties::NodePenalties;
 pub(crate) use node_penalties::NodeReadiness;
 
@@ -81,6 +84,7 @@ pub(crate) struct UpstreamNode {
     pub(crate) idle: IdleConnections,
     pub(crate) connects: ConnectTurns,
     pub(crate) penalties: NodePenalties,
+    pub(crate) delays: NodeDelays,
     /// Requests an immediate health check.
     pub(crate) check_now: Notify,
     /// Cancelled when the node is removed.
@@ -123,6 +127,7 @@ impl UpstreamNode {
             idle: IdleConnections::default(),
             connects: ConnectTurns::default(),
             penalties: NodePenalties::default(),
+            delays: NodeDelays::default(),
             check_now: Notify::new(),
             removed: CancellationToken::new(),
         })

@@ -25,5 +25,8 @@ pub mod metadata {
 /// Bytes of one message at most. Longer content is streamed.
 pub const MESSAGE_BYTES: usize = 4 << 20;
 
+/// The largest answer: the segments of an upload with the most chunks take 8 MB.
+pub const ANSWER_BYTES: usize = 16 << 20;
+
 /// Bytes of one message between members at most: a batch of log entries.
 pub const PEER_MESSAGE_BYTES: usize = 64 << 20;

@@ -12,6 +12,7 @@ mod foreign;
 mod health;
 mod passing;
 mod readiness;
+mod slow;
 mod soak;
 mod tokens;
 mod uploads;

@@ -11,6 +11,7 @@ mod endpoints;
 mod faults;
 mod hung_attempts;
 mod large;
+mod layers;
 pub(crate) mod last_known;
 mod listings;
 mod manifest_pushes;

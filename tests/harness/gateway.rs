@@ -110,7 +110,7 @@ impl Gateway {
         self.home.path()
     }
 
-    /// The gateway's state of a node: `up`, `down`, `foreign`, `suspect`, `draining`, `degraded`, `unready`, `failing`.
+    /// The gateway's state of a node: `up`, `down`, `foreign`, `suspect`, `draining`, `degraded`, `unready`, `failing`, `slow`.
     pub fn node_state(&self, node: SocketAddr) -> String {
         let nodes = Client::new(&format!("http://{}", self.debug)).get("/debug/nodes");
         let state = nodes.json()[node.to_string()].clone();

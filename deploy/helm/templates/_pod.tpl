@@ -14,11 +14,25 @@ imagePullSecrets:
 securityContext:
   {{- omit $root.Values.securityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
-{{- range $key := list "priorityClassName" "nodeSelector" "affinity" "tolerations" }}
+{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $values $key | default (get $root.Values $key) }}
 {{ $key }}:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end }}
+{{- $affinity := get $values "affinity" | default $root.Values.affinity | default dict | deepCopy }}
+{{- /* Where machines have no zone, the scheduler ignores all constraints with ScheduleAnyway, also that for machines. */}}
+{{- range $values.topologySpreadConstraints }}
+{{- $isForMachines := and (eq .topologyKey "kubernetes.io/hostname") (eq .whenUnsatisfiable "ScheduleAnyway") }}
+{{- if and $root.Values.cluster.enabled $isForMachines (not $affinity.podAntiAffinity) }}
+{{- $term := dict "topologyKey" .topologyKey "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
+{{- $preferred := list (dict "weight" 100 "podAffinityTerm" $term) }}
+{{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $preferred) }}
+{{- end }}
+{{- end }}
+{{- with $affinity }}
+affinity:
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- if $root.Values.cluster.enabled }}
 {{- with $values.topologySpreadConstraints }}

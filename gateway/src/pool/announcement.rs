@@ -23,6 +23,7 @@ impl NodePool {
             let with = |state| nodes.iter().filter(move |node| node.state() == state);
             let now = with(NodeState::Down).map(|node| node.name().to_owned());
             let before = std::mem::replace(&mut down, now.collect());
+            let slow = with(NodeState::Up).filter(|node| node.delays.is_lastingly_slow());
 
             // The node of a machine reports the problems of the whole process.
             let problems = if self.options.node.is_none() {
@@ -42,6 +43,7 @@ impl NodePool {
                 "healthy_nodes": with(NodeState::Up).count(),
                 "nodes": nodes.len(),
                 "down": &down & &before,
+                "slow": Vec::from_iter(slow.map(|node| node.name())),
                 "problems": problems,
             });
             let at = Timestamp::from(roadstead_util::system_clock()());

@@ -43,6 +43,11 @@ impl UploadBuffer {
         self.length
     }
 
+    /// The bytes of the present request so far, buffered or not.
+    pub(super) fn request_length(&self) -> usize {
+        self.unbuffered.unwrap_or(self.length)
+    }
+
     pub(super) fn chunks(&self) -> impl Iterator<Item = &Bytes> {
         self.chunks.iter()
     }
@@ -55,7 +60,7 @@ impl UploadBuffer {
     /// Whether a node should acknowledge the bytes so far. With little free memory, this is the case earlier. The next
     /// request is buffered again.
     pub(super) fn is_full(&self, chunk: usize) -> bool {
-        let length = self.unbuffered.unwrap_or(self.length);
+        let length = self.request_length();
         let is_short = !self.is_repeatable() || self.budget.free() < length;
         length >= chunk || (length >= MIN_CHUNK && is_short)
     }

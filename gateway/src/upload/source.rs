@@ -52,16 +52,21 @@ impl UploadSource {
         buffer: &mut UploadBuffer,
         options: FeedOptions,
     ) -> Option<Bytes> {
-        match buffer.try_push(self.next.take()?) {
-            Ok(chunk) => Some(chunk),
-            Err(chunk) if options.in_chunks && buffer.is_worth_a_request() => {
-                self.next = Some(chunk);
-                None
-            }
+        let next = self.next.as_ref()?;
+        let mut length = next.len();
+        if options.in_chunks {
+            length = length.min(options.chunk.saturating_sub(buffer.request_length()));
+        }
+
+        let pushed = match buffer.try_push(next.slice(..length)) {
+            Ok(chunk) => chunk,
+            Err(_) if options.in_chunks && buffer.is_worth_a_request() => return None,
             Err(chunk) => {
                 buffer.disable();
-                buffer.try_push(chunk).ok()
+                buffer.try_push(chunk).ok()?
             }
-        }
+        };
+        self.next = (length < next.len()).then(|| next.slice(length..));
+        Some(pushed)
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
     named(aws_lc_rs::digest::digest(&SHA256, bytes))
 }
 
-fn named(hash: Digest) -> String {
+pub(crate) fn named(hash: Digest) -> String {
     let hex: Vec<String> = hash
         .as_ref()
         .iter()

@@ -12,6 +12,7 @@ mod figures;
 mod greedy;
 mod http;
 mod large;
+mod layers;
 mod link;
 mod machine;
 mod measure;
@@ -66,6 +67,9 @@ struct Options {
     /// The soak runs on three machines with all roles, instead of separate roles
     #[arg(long, requires = "soak")]
     machines: bool,
+    /// Instead of rows: measures large layers of `--size`, and fleets
+    #[arg(long, value_name = "WORK", num_args = 1.., conflicts_with_all = ["rows", "soak"])]
+    layers: Vec<layers::LayerWork>,
     /// Number of rounds, in which each server runs each row
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -146,6 +150,9 @@ fn main() -> Result<()> {
         return soak::run(&bench, length, options.machines, &mut out);
     }
     let programs = programs(&options, &bench.roadstead)?;
+    if !options.layers.is_empty() {
+        return layers::run(&bench, &options.layers, &programs, &mut out);
+    }
     let mut notes = notes(&options, &programs, &bench);
     let (headline, chosen): (Vec<Row>, Vec<Row>) = chosen
         .into_iter()

@@ -130,7 +130,7 @@ impl Client {
     }
 }
 
-fn closing(session: &str, digest: &str) -> String {
+pub(crate) fn closing(session: &str, digest: &str) -> String {
     let separator = if session.contains('?') { '&' } else { '?' };
     format!("{session}{separator}digest={digest}")
 }

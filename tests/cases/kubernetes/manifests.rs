@@ -20,7 +20,7 @@ fn kubernetes_accepts_the_manifests() {
     gateways_fall_back_on_the_addresses_of_the_nodes(&objects);
     the_termination_grace_period_exceeds_the_drain_time(&objects);
     no_machine_runs_two_members(&objects);
-    members_prefer_different_zones(&objects);
+    all_prefer_different_zones(&objects);
     clients_are_sent_to_published_names_and_ports(&objects);
 }
 
@@ -132,13 +132,26 @@ fn no_machine_runs_two_members(objects: &Objects) {
     assert_eq!(spread["minDomains"], members["spec"]["replicas"]);
 }
 
-fn members_prefer_different_zones(objects: &Objects) {
-    let members = objects.named("StatefulSet", "metadata");
-    let spread = &pod(members)["topologySpreadConstraints"][1];
-    assert_eq!(spread["topologyKey"], "topology.kubernetes.io/zone");
-    assert_eq!(spread["maxSkew"], 1);
-    assert_eq!(spread["whenUnsatisfiable"], "ScheduleAnyway");
-    assert_eq!(spread["labelSelector"]["matchLabels"]["app"], "metadata");
+fn all_prefer_different_zones(objects: &Objects) {
+    for (kind, name) in [
+        ("StatefulSet", "metadata"),
+        ("Deployment", "nodes"),
+        ("Deployment", "gateways"),
+    ] {
+        let spread = &pod(objects.named(kind, name))["topologySpreadConstraints"][1];
+        assert_eq!(spread["topologyKey"], "topology.kubernetes.io/zone");
+        assert_eq!(spread["maxSkew"], 1);
+        assert_eq!(spread["whenUnsatisfiable"], "ScheduleAnyway");
+        assert_eq!(spread["labelSelector"]["matchLabels"]["app"], name);
+    }
+
+    // Where machines have no zone, the scheduler ignores both constraints of these pods.
+    for name in ["nodes", "gateways"] {
+        let apart = &pod(objects.named("Deployment", name))["affinity"]["podAntiAffinity"];
+        let term = &apart["preferredDuringSchedulingIgnoredDuringExecution"][0]["podAffinityTerm"];
+        assert_eq!(term["topologyKey"], "kubernetes.io/hostname");
+        assert_eq!(term["labelSelector"]["matchLabels"]["app"], name);
+    }
 }
 
 fn clients_are_sent_to_published_names_and_ports(objects: &Objects) {

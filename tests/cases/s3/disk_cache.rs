@@ -149,6 +149,24 @@ fn pushes_fill_the_cache_and_pulls_need_no_download_after_a_restart() {
 }
 
 #[test]
+fn a_large_layer_is_cached_from_its_second_download_on() {
+    let site = Site::start(Options::default());
+    let (bytes, digest) = site.push(20_000_000);
+    let (client, path) = (site.registry.client(), site.app().path(&format!("blobs/{digest}")));
+
+    client.head(&path).expect_status(307);
+    for range in ["bytes=0-9999999", "bytes=10000000-"] {
+        client.call("GET", &path).header("Range", range).send().expect_status(307);
+    }
+    assert_eq!(site.downloads(), 0);
+
+    for _client in 0..5 {
+        assert!(site.app().blob(&digest).expect_status(200).body == bytes);
+    }
+    assert_eq!(site.metric("misses_total"), 1);
+}
+
+#[test]
 fn a_crowd_costs_one_download_and_a_kill_or_a_damaged_file_one_more() {
     let mut site = Site::start(Options::default());
     let (bytes, digest) = site.push(3_000_000);

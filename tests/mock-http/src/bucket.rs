@@ -1,4 +1,7 @@
-//! An S3 bucket in memory, which is filled without requests. It has no multipart uploads, and checks no signatures.
+//! An S3 bucket in memory, which is filled without requests. It checks no signatures.
+
+mod content;
+mod multipart;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,16 +9,20 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use httpdate::fmt_http_date;
-use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::response::time_for;
 use crate::{MockServer, Request, Response};
+use content::Content;
+use multipart::Upload;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BucketOptions {
+    /// Bytes a second for each connection: for all that is sent to the bucket, and for large objects of zeros that it sends.
+    pub rate: Option<u64>,
     /// Before each response.
     pub delay: Duration,
     /// Entity tags look like MD5s and are none, as with SSE-KMS.
@@ -48,11 +55,24 @@ pub struct MockBucket {
 struct Objects {
     options: BucketOptions,
     by_key: BTreeMap<String, Object>,
+    uploads: BTreeMap<String, Upload>,
+    begun_uploads: u64,
+    traffic: BucketTraffic,
+}
+
+/// The requests of a bucket so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BucketTraffic {
+    pub received_bytes: u64,
+    /// Of objects, as far as they were asked for.
+    pub sent_bytes: u64,
+    pub most_parts_at_once: usize,
+    parts_in_flight: usize,
 }
 
 #[derive(Debug)]
 struct Object {
-    content: Vec<u8>,
+    content: Content,
     etag: String,
     modified: SystemTime,
 }
@@ -60,13 +80,19 @@ struct Object {
 impl MockBucket {
     #[expect(clippy::disallowed_methods, reason = "there is no runtime to stall")]
     pub fn start(options: BucketOptions) -> Self {
-        let by_key = BTreeMap::new();
-        let objects = Arc::new(Mutex::new(Objects { options, by_key }));
+        let objects = Arc::new(Mutex::new(Objects {
+            options,
+            by_key: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            begun_uploads: 0,
+            traffic: BucketTraffic::default(),
+        }));
         let served = Arc::clone(&objects);
         let server = MockServer::start(move |request| {
-            let delay = served.lock().options.delay;
+            let delay = served.lock().begin(request);
             std::thread::sleep(delay);
-            let mut response = served.lock().respond(request);
+            let body = Content::of(&request.body);
+            let mut response = served.lock().respond(request, body);
             if request.header("connection") != Some("close") {
                 response = response.keep_alive();
             }
@@ -80,12 +106,20 @@ impl MockBucket {
         self.objects.lock().options.delay = delay;
     }
 
+    pub fn traffic(&self) -> BucketTraffic {
+        self.objects.lock().traffic
+    }
+
     pub fn contains(&self, key: &str) -> bool {
         self.objects.lock().by_key.contains_key(key)
     }
 
+    pub fn put_zeros(&self, key: &str, length: u64) {
+        self.objects.lock().put(key, Content::Zeros(length));
+    }
+
     pub fn put(&self, key: &str, content: impl Into<Vec<u8>>) {
-        self.objects.lock().put(key, content.into());
+        self.objects.lock().put(key, Content::Bytes(content.into()));
     }
 }
 
@@ -108,10 +142,17 @@ impl BucketDialect {
 }
 
 impl Objects {
-    fn put(&mut self, key: &str, content: Vec<u8>) -> String {
-        let salt = if self.options.is_encrypted { key } else { "" };
-        let md5 = Md5::new().chain_update(salt).chain_update(&content);
-        let etag = format!("\"{:032x}\"", u128::from_be_bytes(md5.finalize().into()));
+    /// Counts a request, and returns the time that it takes.
+    fn begin(&mut self, request: &Request) -> Duration {
+        let traffic = &mut self.traffic;
+        traffic.received_bytes += request.body.len() as u64;
+        traffic.parts_in_flight += usize::from(is_sent_part(request));
+        traffic.most_parts_at_once = traffic.most_parts_at_once.max(traffic.parts_in_flight);
+        self.options.delay + time_for(request.body.len() as u64, self.options.rate)
+    }
+
+    fn put(&mut self, key: &str, content: Content) -> String {
+        let etag = content.etag(if self.options.is_encrypted { key } else { "" });
         let object = Object {
             content,
             etag: etag.clone(),
@@ -121,7 +162,8 @@ impl Objects {
         etag
     }
 
-    fn respond(&mut self, request: &Request) -> Response {
+    fn respond(&mut self, request: &Request, body: Content) -> Response {
+        self.traffic.parts_in_flight -= usize::from(is_sent_part(request));
         let key = key_of(request.path());
         let object = self.by_key.get(&key);
         let differs = |wanted: &str| object.is_none_or(|it| it.etag != wanted);
@@ -137,19 +179,28 @@ impl Objects {
             "PUT" if object.is_some() && request.header("if-none-match").is_some() => {
                 error(412, "PreconditionFailed")
             }
-            "GET"
-                if request
-                    .query()
-                    .split('&')
-                    .any(|it| it.starts_with("uploads")) =>
-            {
-                xml("ListMultipartUploadsResult", "")
+            _ if request.query().split('&').any(|it| it.starts_with("upload")) => {
+                self.multipart(&key, request, body).unwrap_or_else(|refusal| *refusal)
             }
             "GET" if key.is_empty() => self.list(request),
             "GET" | "HEAD" => {
-                object.map_or_else(|| error(404, "NoSuchKey"), |it| read(request, it))
+                let Some(object) = object else {
+                    return error(404, "NoSuchKey");
+                };
+                let range = request.header("range");
+                let part = object.content.slice(range);
+                if request.method == "GET" {
+                    self.traffic.sent_bytes += part.length();
+                }
+                let response = Response::new(if range.is_some() { 206 } else { 200 })
+                    .header("ETag", &object.etag)
+                    .header("Last-Modified", fmt_http_date(object.modified));
+                match part {
+                    Content::Bytes(bytes) => response.body(bytes),
+                    Content::Zeros(length) => response.zeros(length, self.options.rate),
+                }
             }
-            "PUT" => self.write(&key, request),
+            "PUT" => self.write(&key, request, body),
             "DELETE" => {
                 self.by_key.remove(&key);
                 Response::new(204)
@@ -165,13 +216,16 @@ impl Objects {
         }
     }
 
-    fn write(&mut self, key: &str, request: &Request) -> Response {
+    fn write(&mut self, key: &str, request: &Request, body: Content) -> Response {
         let Some(source) = request.header("x-amz-copy-source") else {
-            return Response::new(200).header("ETag", self.put(key, request.body.clone()));
+            return Response::new(200).header("ETag", self.put(key, body));
         };
         let Some(source) = self.by_key.get(&key_of(source)) else {
             return error(404, "NoSuchKey");
         };
+        if source.content.length() > multipart::LARGEST_PART {
+            return error(400, "InvalidRequest");
+        }
         let etag = self.put(key, source.content.clone());
         xml("CopyObjectResult", &format!("<ETag>{etag}</ETag>"))
     }
@@ -203,7 +257,7 @@ impl Objects {
                     &(page + "<IsTruncated>true</IsTruncated>"),
                 );
             }
-            let (size, etag, time) = (object.content.len(), &object.etag, rfc3339(object.modified));
+            let (size, etag, time) = (object.content.length(), &object.etag, rfc3339(object.modified));
             let _infallible = match directory {
                 Some(_) => write!(
                     page,
@@ -223,16 +277,8 @@ impl Objects {
     }
 }
 
-fn read(request: &Request, object: &Object) -> Response {
-    let (range, size) = (request.header("range"), object.content.len());
-    let range = range.and_then(|it| it.strip_prefix("bytes=")?.split_once('-'));
-    let (first, last) = range.unwrap_or_default();
-    let end = last.parse().map_or(size, |it: usize| size.min(it + 1));
-    let part = object.content.get(first.parse().unwrap_or(0_usize)..end);
-    Response::new(if range.is_some() { 206 } else { 200 })
-        .header("ETag", &object.etag)
-        .header("Last-Modified", fmt_http_date(object.modified))
-        .body(part.unwrap_or_default())
+fn is_sent_part(request: &Request) -> bool {
+    request.query().contains("partNumber=") && !request.body.is_empty()
 }
 
 /// `None` unless the request is signed in its URL.

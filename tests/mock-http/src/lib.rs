@@ -11,7 +11,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use bucket::{BucketDialect, BucketOptions, MockBucket};
+pub use bucket::{BucketDialect, BucketOptions, BucketTraffic, MockBucket};
 pub use ports::{free_port, free_ports};
 pub use request::Request;
 pub use response::Response;

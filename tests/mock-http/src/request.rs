@@ -5,6 +5,9 @@ use std::io::{self, BufRead, ErrorKind};
 
 use percent_encoding::percent_decode_str;
 
+/// A larger body is a part of a layer: it is no form, and the log does not keep it.
+const LARGE_BODY: usize = 9 << 19;
+
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     pub method: String,
@@ -54,6 +57,13 @@ impl Request {
         Ok(request)
     }
 
+    pub(crate) fn without_large_body(mut self) -> Self {
+        if self.body.len() > LARGE_BODY {
+            self.body = Vec::new();
+        }
+        self
+    }
+
     /// `GET /path?query HTTP/1.1`.
     pub fn line(&self) -> String {
         format!("{} {} {}", self.method, self.target, self.version)
@@ -92,7 +102,7 @@ impl Request {
             let text = text.replace('+', " ");
             percent_decode_str(&text).decode_utf8_lossy().into_owned()
         };
-        let form = self.text();
+        let form = if self.body.len() > LARGE_BODY { Cow::default() } else { self.text() };
         let pairs = self.query().split('&').chain(form.split('&'));
         let pairs = pairs.filter_map(|pair| pair.split_once('='));
         let named = pairs.filter(|(key, _)| decode(key) == name);

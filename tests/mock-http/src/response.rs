@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::time::Duration;
 
 use crate::Request;
 
@@ -24,6 +25,9 @@ pub struct Response {
     status: Option<u16>,
     headers: Vec<(&'static str, String)>,
     body: Vec<u8>,
+    /// Zeros that follow the body, and the bytes a second at which they are sent.
+    zeros: u64,
+    rate: Option<u64>,
     pub(crate) ending: Ending,
 }
 
@@ -51,6 +55,8 @@ impl Response {
             status: None,
             headers: Vec::new(),
             body: bytes.into(),
+            zeros: 0,
+            rate: None,
             ending: Ending::Close,
         }
     }
@@ -72,6 +78,13 @@ impl Response {
     pub fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         self
+    }
+
+    /// A body of any length that takes no memory.
+    pub(crate) fn zeros(mut self, length: u64, rate: Option<u64>) -> Self {
+        self.zeros = length;
+        self.rate = rate;
+        self.header("Content-Length", length)
     }
 
     /// The connection stays open for the next request.
@@ -114,6 +127,27 @@ impl Response {
             bytes.extend(&self.body);
         }
         connection.write_all(&bytes)?;
+        if request.method != "HEAD" {
+            self.send_zeros(connection)?;
+        }
         connection.flush()
     }
+
+    #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "there is no runtime")]
+    fn send_zeros(&self, connection: &mut dyn Write) -> io::Result<()> {
+        static ZEROS: [u8; 256 << 10] = [0; _];
+        let (began, mut sent) = (std::time::Instant::now(), 0);
+        while sent < self.zeros {
+            let length = usize::try_from(self.zeros - sent).map_or(ZEROS.len(), |left| left.min(ZEROS.len()));
+            sent += length as u64;
+            std::thread::sleep(time_for(sent, self.rate).saturating_sub(began.elapsed()));
+            connection.write_all(&ZEROS[..length])?;
+        }
+        Ok(())
+    }
+}
+
+/// The time that these bytes take at a rate in bytes a second.
+pub(crate) fn time_for(bytes: u64, rate: Option<u64>) -> Duration {
+    rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate))
 }

@@ -150,6 +150,7 @@ fn serve(
             read => read?,
         };
         let response = respond(&request);
+        let request = request.without_large_body();
         log.lock().push(request.clone());
         response.send(&request, reader.get_mut())?;
         match response.ending {

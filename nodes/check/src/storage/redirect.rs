@@ -35,7 +35,7 @@ pub(super) async fn check(
     let Some(Ok(path)) = path.map(|path| format!("/{path}").parse::<StorePath>()) else {
         return skipped("there is no object to read");
     };
-    let url = match within(limit, redirects.url(driver, &path, UrlMethod::Get, None)).await {
+    let url = match within(limit, redirects.url(driver, &path, 0, UrlMethod::Get, None)).await {
         Ok(Some(url)) => url,
         Ok(None) => {
             return warning(

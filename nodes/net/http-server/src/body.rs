@@ -7,9 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
+use http::HeaderName;
 use http_body::{Frame, SizeHint};
 use roadstead_util::{BUFFERS, LogContext, Reservation, UNRESERVED};
 use tokio::time::Instant;
+
+/// In a chunk that a gateway has cut from a longer body: the offset in the upload at which that body ends.
+pub const UPLOAD_END: HeaderName = HeaderName::from_static("roadstead-upload-end");
 
 /// Why a body ended early.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +43,8 @@ pub struct Body {
     lingers: bool,
     /// The first chunk, which was looked at and not returned yet.
     front: Option<Bytes>,
+    /// The bytes until the body seems to end.
+    until_pause: u64,
 }
 
 impl Body {
@@ -55,6 +61,7 @@ impl Body {
             is_sending,
             lingers: true,
             front: None,
+            until_pause: u64::MAX,
         }
     }
 
@@ -75,6 +82,7 @@ impl Body {
             is_sending: false,
             lingers: false,
             front: None,
+            until_pause: u64::MAX,
         }
     }
 
@@ -86,7 +94,7 @@ impl Body {
     /// Whether the body has no bytes: waits for the first chunk, and keeps it.
     pub async fn is_empty(&mut self) -> Result<bool, BodyError> {
         if self.front.is_none() {
-            self.front = self.next().await?;
+            self.front = self.next_piece().await?;
         }
         Ok(self.front.is_none())
     }
@@ -103,7 +111,7 @@ impl Body {
             loop {
                 let piece = tokio::select! {
                     biased;
-                    piece = self.next() => piece?,
+                    piece = self.next_piece() => piece?,
                     () = BUFFERS.wanted_back(since), if arrived.length() > UNRESERVED => {
                         return Ok(false);
                     }
@@ -124,8 +132,31 @@ impl Body {
         Ok(is_whole.then_some(arrived))
     }
 
+    /// Lets [`next`](Self::next) end after these further bytes, until this is called again. [`is_empty`](Self::is_empty) tells
+    /// whether more follow.
+    pub fn pause_after(&mut self, bytes: u64) {
+        self.until_pause = bytes;
+    }
+
     /// The next chunk that is not empty.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        if self.until_pause == 0 {
+            return Ok(None);
+        }
+        let Some(mut piece) = self.next_piece().await? else {
+            return Ok(None);
+        };
+
+        if let Ok(allowed) = usize::try_from(self.until_pause)
+            && piece.len() > allowed
+        {
+            self.front = Some(piece.split_off(allowed));
+        }
+        self.until_pause -= piece.len() as u64;
+        Ok(Some(piece))
+    }
+
+    async fn next_piece(&mut self) -> Result<Option<Bytes>, BodyError> {
         if let Some(front) = self.front.take() {
             return Ok(Some(front));
         }

@@ -12,6 +12,9 @@ pub const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// In each response of a node whose storage fails.
 pub const DEGRADED: HeaderName = HeaderName::from_static("roadstead-degraded");
+
+/// In the answer to `/readyz?storage=true`: how long the storage has taken for a lookup.
+pub const STORAGE_MILLIS: HeaderName = HeaderName::from_static("roadstead-storage-millis");
 /// The status that nginx logs for a client that closed the connection.
 pub const CLIENT_CLOSED: u16 = 499;
 

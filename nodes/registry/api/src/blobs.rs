@@ -116,6 +116,13 @@ async fn send(
             range => range,
         };
 
+        if !request.is_head() && begins_download(&range) {
+            api.backend()
+                .caches()
+                .disk
+                .count_download(&found.digest, size);
+        }
+
         if access == BlobAccess::Whole
             && may_redirect(api, request, &found, &range)
             && let Some(url) = blobs
@@ -150,6 +157,15 @@ async fn send(
     set_shared(&mut response, header::CACHE_CONTROL, ONE_YEAR);
     set_digest(&mut response, digest);
     Ok(response)
+}
+
+/// A client that reads a blob in ranges asks only once for its first byte.
+fn begins_download(range: &ByteRange) -> bool {
+    match range {
+        ByteRange::Whole => true,
+        ByteRange::Part(part) => part.start == 0,
+        _ => false,
+    }
 }
 
 /// Whether the store may serve this request in place of the node.
@@ -230,7 +246,14 @@ async fn find(
                 found => Ok(found?),
             }
         }
-        None if request.is_head() => blobs.confirm(name, digest).await,
+        None if request.is_head() => match blobs.confirm(name, digest).await {
+            Err(RegistryError::BlobUnknown { .. })
+                if Box::pin(api.registry.content.uploads.is_just_published(name, digest)).await =>
+            {
+                Box::pin(blobs.confirm(name, digest)).await
+            }
+            found => found,
+        },
         None => blobs.find(name, digest).await,
     };
 

@@ -16,7 +16,7 @@ use roadstead_util::{PendingWrites, system_clock};
 use serde::{Deserialize, Serialize};
 
 use crate::failed_requests::FailureSeries;
-use crate::gateways::GatewayStatus;
+use crate::gateways::{GatewayStatus, slow_node_problems};
 use crate::node_reports::{self, NodeDetails, NodeReport, ServerSetup};
 use crate::state::Api;
 
@@ -466,14 +466,15 @@ impl ClusterState {
             .iter()
             .filter(move |gateway| !is_of_machine(gateway));
 
-        separate.flat_map(move |gateway| {
+        let of_separate = separate.flat_map(move |gateway| {
             let name = &gateway.name;
             let of_parts = gateway
                 .problems
                 .iter()
                 .map(move |sentence| format!("{sentence} (at gateway {name})"));
             gateway.problem(is_listed).into_iter().chain(of_parts)
-        })
+        });
+        of_separate.chain(slow_node_problems(&self.gateways))
     }
 }
 

@@ -203,6 +203,9 @@ impl From<RegistryError> for ErrorResponse {
             RegistryError::UploadInvalid(_) => Self::new(ErrorCode::BlobUploadInvalid, detail),
             RegistryError::RangeInvalid { .. } => Self::new(ErrorCode::RangeInvalid, detail),
             RegistryError::SizeInvalid => Self::new(ErrorCode::SizeInvalid, detail),
+            RegistryError::BlobTooLarge { .. } => Self::new(ErrorCode::SizeInvalid, detail.clone())
+                .with_message(&detail)
+                .with_status(StatusCode::PAYLOAD_TOO_LARGE),
             RegistryError::DigestInvalid(_) => Self::new(ErrorCode::DigestInvalid, detail),
             RegistryError::ManifestInvalid(_) | RegistryError::ManifestRefused(_) => {
                 Self::new(ErrorCode::ManifestInvalid, detail)

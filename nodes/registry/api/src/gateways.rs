@@ -1,6 +1,6 @@
 //! The gateways in front of this node, known by the reports in their health checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -31,6 +31,8 @@ pub struct GatewayStatus {
     pub silent: Option<Duration>,
     /// The addresses of the nodes that fail its checks. Only an announcement has them.
     pub down: Vec<String>,
+    /// The addresses of the nodes that answer it much later than the others. Only an announcement has them.
+    pub slow: Vec<String>,
     /// Sentences about its own parts, such as its certificate. Only an announcement has them.
     pub(crate) problems: Vec<String>,
     /// It is known by its own announcement.
@@ -60,6 +62,14 @@ impl GatewayStatus {
         };
         Some(format!("Gateway {} {problem}", self.name))
     }
+}
+
+/// A sentence for each node that a gateway finds slow.
+pub(crate) fn slow_node_problems(gateways: &[GatewayStatus]) -> impl Iterator<Item = String> {
+    let slow: BTreeSet<_> = gateways.iter().flat_map(|gateway| &gateway.slow).collect();
+    slow.into_iter().map(|address| {
+        format!("Node {address} is slow, so gateways prefer the others: check its load, its network and its way to the storage")
+    })
 }
 
 type GatewayReports = BTreeMap<String, (Instant, GatewayReport)>;

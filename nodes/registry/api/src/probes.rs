@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use roadstead_config::ProbeMode;
 use roadstead_http_server::forwarded_prefix;
-use roadstead_http_server::responses::{degraded, document, is_browser, to_web_ui, uncached};
+use roadstead_http_server::responses::{
+    STORAGE_MILLIS, degraded, document, is_browser, to_web_ui, uncached,
+};
+use roadstead_storage_driver::layout;
+use roadstead_util::millis;
 use serde_json::json;
+use tokio::time::{Instant, timeout};
 
 use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
@@ -18,6 +23,10 @@ use crate::state::Api;
 
 /// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
+
+/// The storage is measured at most once in this time, whoever asks, and for at most this long.
+const MEASURED_EVERY: Duration = Duration::from_secs(1);
+const MEASURED_WITHIN: Duration = Duration::from_secs(10);
 
 fn superseded_for(api: &Api) -> Option<Duration> {
     api.backend().health().auth_status.superseded_for()
@@ -50,6 +59,29 @@ pub(crate) fn root(api: &Api, request: &ApiRequest) -> Response<Body> {
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
 pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
+    let mut response = readiness(api, request).await;
+    if request.is_gateway_check() && request.query.get("storage").is_some() {
+        let delay = HeaderValue::from(millis(Box::pin(storage_delay(api)).await));
+        response.headers_mut().insert(STORAGE_MILLIS, delay);
+    }
+    response
+}
+
+/// The time of a lookup in the storage, by which gateways find a slow node.
+async fn storage_delay(api: &Api) -> Duration {
+    let mut latest = api.storage_delay.lock().await;
+    if let Some((measured_at, delay)) = *latest
+        && measured_at.elapsed() < MEASURED_EVERY
+    {
+        return delay;
+    }
+
+    let (began, probe) = (Instant::now(), layout::probe());
+    let _missing = timeout(MEASURED_WITHIN, api.backend().store.open(&probe)).await;
+    latest.insert((Instant::now(), began.elapsed())).1
+}
+
+async fn readiness(api: &Api, request: &ApiRequest) -> Response<Body> {
     let mode = api.registry.config().probes.ready;
     let mut failures = api.options.health.obstacles(mode);
     let (name, is_there) = storage_is_present(&*api.backend().store).await;

@@ -1,6 +1,7 @@
 //! The options and the state that all handlers share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use futures::future::BoxFuture;
@@ -88,6 +89,8 @@ pub struct Api {
     pub lists: Arc<ListResponses>,
     pub gateways: Gateways,
     pub(crate) observed: Mutex<Observed>,
+    /// When the storage was last measured for a gateway, and its delay.
+    pub(crate) storage_delay: tokio::sync::Mutex<Option<(Instant, Duration)>>,
     pub(crate) failed_requests: FailedRequests,
     pub(crate) pages: Option<Arc<dyn PageHandler>>,
     /// For refusals by a quota: sentences about the images that a client could delete, by repositories and their versions.
@@ -112,6 +115,7 @@ impl Api {
             options,
             gateways: Gateways::default(),
             observed: Mutex::default(),
+            storage_delay: tokio::sync::Mutex::default(),
             failed_requests: FailedRequests::default(),
             pages,
             quota_advice: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),

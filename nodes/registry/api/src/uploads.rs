@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Chunk, RegistryError, UploadSession};
-use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::body::{Body as Incoming, UPLOAD_END};
 use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
 use roadstead_webhooks::EventKind;
 
@@ -42,6 +42,7 @@ pub(crate) async fn open(
     quota::explained(api, request, has_space).await?;
     if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
         let digest = valid_digest(digest)?;
+        admit_length(api, request, name, 0).await?;
         let pushed = content.uploads.push_whole(name, &digest, body).await;
         quota::explained(api, request, pushed).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
@@ -76,9 +77,9 @@ pub(crate) async fn answer(
     match request.method {
         Method::PATCH => {
             let chunk = chunk(api, request, &upload, body)?;
+            admit_length(api, request, name, upload.state.offset).await?;
             let appended = uploads.append(upload.clone(), chunk).await;
-            let upload =
-                appended.map_err(|error| with_upload_offset(api, request, &upload, error))?;
+            let upload = explained(api, request, &upload, appended).await?;
             Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
         }
         Method::PUT => complete(api, request, name, upload, body).await,
@@ -102,16 +103,48 @@ async fn complete(
     let digest = valid_digest(digest)?;
     let chunk = chunk(api, request, &upload, body)?;
     let uploads = &api.registry.content.uploads;
+    admit_length(api, request, name, upload.state.offset).await?;
     let completed = uploads.complete(upload.clone(), &digest, chunk).await;
-    match completed {
-        Err(error @ RegistryError::RangeInvalid { .. }) => {
-            return Err(with_upload_offset(api, request, &upload, error));
-        }
-        completed => quota::explained(api, request, completed).await?,
-    }
+    explained(api, request, &upload, completed).await?;
     api.notify_blob(request, EventKind::Push, name, &digest, None)
         .await;
     created(api, request, name, &digest).await
+}
+
+/// Refuses a body that begins at this offset by its announced length, before the client has sent it.
+async fn admit_length(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    offset: u64,
+) -> Result<(), ErrorResponse> {
+    let of_gateway = request.headers.get(UPLOAD_END);
+    let of_gateway = of_gateway.and_then(|end| end.to_str().ok()?.parse().ok());
+    let of_client = request.content_length().filter(|length| *length > 0);
+    let Some(end) = of_client
+        .map(|length| offset.saturating_add(length))
+        .or(of_gateway)
+    else {
+        return Ok(());
+    };
+
+    let admitted = api.registry.content.uploads.admit_length(name, end).await;
+    Box::pin(quota::explained(api, request, admitted)).await
+}
+
+/// Adds to an error what the client needs to continue.
+async fn explained<T>(
+    api: &Api,
+    request: &ApiRequest,
+    upload: &UploadSession,
+    result: Result<T, RegistryError>,
+) -> Result<T, ErrorResponse> {
+    match result {
+        Err(error @ RegistryError::RangeInvalid { .. }) => {
+            Err(with_upload_offset(api, request, upload, error))
+        }
+        result => quota::explained(api, request, result).await,
+    }
 }
 
 /// The answer to a request that has added a blob to the repository.

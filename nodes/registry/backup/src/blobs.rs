@@ -198,6 +198,7 @@ impl<'a> BlobTransfer<'a> {
         let pieces = stream::once(download).try_flatten().err_into();
 
         let mut writer = target.stage("backup").await.map_err(Failure::Write)?;
+        writer.expect_length(size);
         writer.defer_syncs();
         let write = async |piece: Bytes| {
             self.advance(0, piece.len());

@@ -305,7 +305,7 @@ impl Blobs {
         }
 
         let data = layout::blob_data(digest);
-        Ok(redirects.url(store, &data, fetch, client).await?)
+        Ok(redirects.url(store, &data, *size, fetch, client).await?)
     }
 
     /// The size of a blob that exists.

@@ -5,29 +5,30 @@
 //! is slow.
 
 mod finish;
+mod publications;
 mod seal;
+mod segments;
 pub(crate) mod session;
 mod small;
 pub(crate) mod unresolved;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use roadstead_http_server::body::Body;
 use roadstead_images::{Missing, RegistryError};
-use roadstead_metadata_client::{
-    Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
-};
+use roadstead_metadata_client::{Command, Outcome, Segment, SessionId, SessionOrigin, Unavailable};
 use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
 use roadstead_quotas::Quotas;
 use roadstead_storage_driver::StagedUpload;
+use roadstead_util::KeyedLocks;
 
 use crate::backend::Backend;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
-use crate::receive::{ChunkObserver, ReceivedBody, SideChannels, receive};
+use crate::receive::ChunkObserver;
 use crate::upload_token::UploadState;
 use seal::{SealedUpload, check_digest};
+use segments::StagedSegment;
 use session::{UploadPhase, UploadSession};
 use small::{SmallBlob, is_unstaged};
 use unresolved::UnresolvedSegments;
@@ -38,6 +39,7 @@ pub struct Uploads {
     backend: Backend,
     quotas: Arc<Quotas>,
     unresolved: UnresolvedSegments,
+    publications: KeyedLocks,
     on_stored: OnceLock<Arc<dyn BlobObserver>>,
 }
 
@@ -50,7 +52,7 @@ pub trait BlobObserver: fmt::Debug + Send + Sync {
 pub struct AppendedChunk {
     /// The session at its new offset.
     pub session: UploadSession,
-    /// The stored bytes, and the hash over all bytes of the session so far. `None` if the chunk was empty.
+    /// The last segment of the chunk, and the hash over all bytes of the session so far. `None` if the chunk was empty.
     pub stored: Option<(Segment, Hasher)>,
 }
 
@@ -77,18 +79,13 @@ impl Chunk {
     }
 }
 
-/// A chunk that is durable under its staging key, and not yet part of a session.
-struct StagedChunk {
-    segment: Segment,
-    received: ReceivedBody,
-}
-
 impl Uploads {
     pub(crate) fn new(backend: Backend, quotas: Arc<Quotas>) -> Self {
         Self {
             backend,
             quotas,
             unresolved: UnresolvedSegments::default(),
+            publications: KeyedLocks::default(),
             on_stored: OnceLock::new(),
         }
     }
@@ -153,34 +150,29 @@ impl Uploads {
         check_offset(offset, &state, chunk.range)?;
 
         let algorithm = hasher.algorithm();
-        let staged = self.receive_chunk(&origin, offset, *hasher, chunk).await?;
-        let Some(StagedChunk { segment, received }) = staged else {
+        let receiving = self.receive_chunk(&origin, offset, *hasher, chunk);
+        let Some(StagedSegment {
+            offset,
+            segment,
+            received,
+            ..
+        }) = receiving.await?
+        else {
             return Ok(AppendedChunk {
                 session: UploadSession::at(offset, origin, algorithm),
                 stored: None,
             });
         };
 
-        let command = Command::Append {
-            origin: origin.clone(),
-            from: offset,
-            segment: segment.clone(),
-            state: received.hasher.save(),
-        };
-        match self.propose_segment(command, Some(&segment)).await? {
-            Outcome::Appended { offset } => match received.end {
-                Ok(()) => Ok(AppendedChunk {
-                    session: UploadSession::at(offset, origin, algorithm),
-                    stored: Some((segment, received.hasher)),
-                }),
-                // The bytes are kept: the client can ask for the offset and continue.
-                Err(cut_off) => Err(cut_off.into()),
-            },
-            outcome => {
-                self.discard(vec![segment]);
-                Err(refusal(outcome))
-            }
-        }
+        let offset = self
+            .commit(&origin, offset, &segment, &received.hasher)
+            .await?;
+        // The bytes of a chunk that broke off are kept: the client can ask for the offset and continue.
+        received.end?;
+        Ok(AppendedChunk {
+            session: UploadSession::at(offset, origin, algorithm),
+            stored: Some((segment, received.hasher)),
+        })
     }
 
     /// Appends a last chunk, if there is one, and publishes the blob in the repository. A repeated request finds the
@@ -246,6 +238,11 @@ impl Uploads {
             UploadPhase::Completed { .. } => None,
             UploadPhase::Sealed { .. } => {
                 tracing::debug!(target: "recovery", "finishing an upload that is already sealed");
+                if self.await_publication(&origin.repository, digest).await
+                    && self.confirm_completed(&origin, digest).await.is_ok()
+                {
+                    return Ok(false);
+                }
                 let sealed = self.sealed_segments(&origin, digest).await?;
 
                 // An earlier request sealed the session while it had the small blob only in memory, and may have failed to
@@ -312,26 +309,13 @@ impl Uploads {
             return self.publish_small(&blob, None).await;
         }
 
-        let hasher = Hasher::new(digest.algorithm());
-        let staged = self
-            .store_chunk(&origin, 0, hasher.clone(), Chunk::of(body))
-            .await?;
-        let (segments, hasher) = match staged {
-            None => (Vec::new(), hasher),
-            Some(StagedChunk { segment, received }) => {
-                if let Err(cut_off) = received.end {
-                    self.discard(vec![segment]);
-                    return Err(cut_off.into());
-                }
-                (vec![segment], received.hasher)
-            }
-        };
-
-        let whole = SealedUpload::first(segments);
+        let mut whole = SealedUpload::first(Vec::new());
         let publishing = async {
-            check_digest(&hasher.finish(), digest)?;
-            let size = whole.segments.iter().map(|segment| segment.length).sum();
-            self.quotas.admit_upload(name, digest, size).await?;
+            let hasher = Hasher::new(digest.algorithm());
+            let storing = self.store_whole(&origin, hasher, body, &mut whole.segments);
+            check_digest(&storing.await?.finish(), digest)?;
+
+            self.quotas.admit_upload(name, digest, whole.size()).await?;
             self.publish(&origin, digest, &whole).await
         };
         let published = publishing.await;
@@ -351,6 +335,7 @@ impl Uploads {
             staging_key,
             length,
         } = staged;
+        self.admit_length(name, length).await?;
         self.quotas.admit_upload(name, digest, length).await?;
 
         let now = self.backend.metadata.now().await?;
@@ -360,90 +345,6 @@ impl Uploads {
             length,
         }]);
         self.publish(&origin, digest, &whole).await
-    }
-
-    /// Stores a chunk of a session. A session without a record expires after `EMPTY_SESSION_LIFETIME`. If its first chunk is
-    /// still arriving after half of that time, the session gets a record, so that a slow upload does not expire.
-    async fn receive_chunk(
-        &self,
-        origin: &SessionOrigin,
-        offset: u64,
-        hasher: Hasher,
-        chunk: Chunk,
-    ) -> Result<Option<StagedChunk>, RegistryError> {
-        let initial_hash = hasher.save();
-        let mut storing = std::pin::pin!(self.store_chunk(origin, offset, hasher, chunk));
-
-        if offset == 0 {
-            let record_deadline = origin.opened.plus(EMPTY_SESSION_LIFETIME / 2);
-            let now = self.backend.metadata.now().await?;
-            let left = Duration::from_millis(record_deadline.0.saturating_sub(now.0));
-            // Caps the wait: the session's id has a future time if the metadata log's time was set back since.
-            let wait = left.min(EMPTY_SESSION_LIFETIME / 2);
-            if let Ok(stored) = tokio::time::timeout(wait, &mut storing).await {
-                return stored;
-            }
-
-            let open = Command::Open {
-                origin: origin.clone(),
-                state: initial_hash,
-            };
-            if let Outcome::UnknownSession = self.backend.metadata.propose(open).await? {
-                return Err(RegistryError::UploadUnknown(Missing::UploadExpired));
-            }
-        }
-
-        storing.await
-    }
-
-    /// Stores a chunk durably under a staging key of its own. `None` if it has no bytes. A chunk with a range is stored
-    /// completely or not at all, so that the client can repeat it; of a chunk without a range, the bytes that arrived
-    /// are kept.
-    async fn store_chunk(
-        &self,
-        origin: &SessionOrigin,
-        offset: u64,
-        hasher: Hasher,
-        mut chunk: Chunk,
-    ) -> Result<Option<StagedChunk>, RegistryError> {
-        let expected_length = chunk.range.map(ContentRange::length);
-        if chunk.body.is_empty().await? {
-            return if expected_length.is_none() {
-                Ok(None)
-            } else {
-                Err(RegistryError::SizeInvalid)
-            };
-        }
-
-        let _arriving = self.backend.collection.in_flight().register_chunk(origin);
-        let session = origin.session.to_string();
-        let disk_copy = self
-            .backend
-            .caches
-            .disk
-            .copy_chunk(&session, offset, hasher.algorithm());
-        let side = SideChannels {
-            observer: chunk.observer.as_deref(),
-            disk_copy,
-        };
-
-        let receiving = receive(
-            &*self.backend.store,
-            &session,
-            hasher,
-            &mut chunk.body,
-            expected_length,
-            side,
-        );
-        let (staged, received) = receiving
-            .await
-            .inspect_err(|error| self.backend.write_failed(error))?;
-
-        let segment = Segment {
-            staging_key: staged.staging_key,
-            length: staged.length,
-        };
-        Ok(Some(StagedChunk { segment, received }))
     }
 }
 

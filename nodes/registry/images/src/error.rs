@@ -38,6 +38,8 @@ pub enum RegistryError {
     RangeInvalid { offset: u64 },
     #[error("the length of the body differs from the announced one")]
     SizeInvalid,
+    #[error("the layer is larger than the limit of {} TiB: split it into several layers", .limit >> 40)]
+    BlobTooLarge { limit: u64 },
     #[error("{0}")]
     DigestInvalid(String),
     #[error(transparent)]

@@ -66,6 +66,7 @@ pub(crate) async fn keep_copy(
     }
     let OpenFile { size, object, .. } = store.open(&layout::blob_data(digest)).await?;
     let (mut stage, mut pieces) = (store.stage("damaged").await?, object.read(0..size));
+    stage.expect_length(size);
     while let Some(piece) = pieces.try_next().await? {
         stage.write(vec![piece]).await?;
     }

@@ -48,7 +48,10 @@ enum LoginRights {
     Anonymous,
     /// Send requests with a token, but not sign them.
     Unsigned,
-    All,
+    /// Also have Google sign them.
+    SignedByGoogle,
+    /// Sign them with its own key.
+    OwnKey,
 }
 
 impl GoogleService {

@@ -14,11 +14,11 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{OpenFile, StoreError};
 use roadstead_telemetry::metrics::DiskCacheMetrics;
 use roadstead_util::SingleFlight;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::directory::Directory;
 use crate::disk::Disk;
-use crate::fill::{FillError, Progress, Source, end_of};
+use crate::fill::{FillError, RunningFill, Source, end_of};
 use crate::tail::ArrivingBlob;
 use crate::upkeep;
 use crate::upload::{BACKLOG_KIB, CopiedUpload, UploadCopy};
@@ -54,7 +54,7 @@ pub(crate) struct SharedCache {
     pub(crate) disk: Disk,
     pub(crate) origin: Arc<dyn Origin>,
     /// By digest and size.
-    pub(crate) fills: Mutex<HashMap<(Digest, u64), watch::Sender<Progress>>>,
+    pub(crate) fills: Mutex<HashMap<(Digest, u64), RunningFill>>,
     pub(crate) downloads: Lanes,
     pub(crate) verifications: SingleFlight<Digest, ()>,
     pub(crate) hashing: Lanes,
@@ -145,6 +145,15 @@ impl DiskCache {
     /// Whether [`size_of`](Self::size_of) finds the blob.
     pub fn contains(&self, digest: &Digest) -> bool {
         self.size_of(digest).is_some()
+    }
+
+    /// Records that a client begins to download a blob. The cache takes a large one only from its second download on.
+    pub fn count_download(&self, digest: &Digest, size: u64) {
+        if let Some(cache) = &self.0
+            && size > cache.volume.limits.largest
+        {
+            cache.volume.demand.lock().count_download(digest);
+        }
     }
 
     /// Whether the cache has a blob or would take it, so that clients should not be redirected.

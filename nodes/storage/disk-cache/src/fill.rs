@@ -62,10 +62,35 @@ struct Fill {
     progress: watch::Sender<Progress>,
 }
 
+/// A fill, as its followers find it.
+#[derive(Debug)]
+pub(crate) struct RunningFill {
+    progress: watch::Sender<Progress>,
+    /// The bytes that clients have read from the bucket, because they were far ahead.
+    detours: u64,
+}
+
 impl SharedCache {
+    /// Whether a client may read these bytes of a blob that is being added from the bucket.
+    pub(crate) fn allow_detour(&self, digest: &Digest, size: u64, bytes: u64) -> bool {
+        let mut fills = self.fills.lock();
+        let fill = fills.get_mut(&(digest.clone(), size));
+        let Some(fill) = fill.filter(|fill| fill.detours + bytes <= size) else {
+            return false;
+        };
+        fill.detours += bytes;
+        true
+    }
+
     /// The progress of a blob that is being added.
     pub(crate) fn follow(&self, digest: &Digest, size: u64) -> Option<watch::Receiver<Progress>> {
-        Some(self.fills.lock().get(&(digest.clone(), size))?.subscribe())
+        Some(
+            self.fills
+                .lock()
+                .get(&(digest.clone(), size))?
+                .progress
+                .subscribe(),
+        )
     }
 
     /// Begins to add a blob, unless that is under way. The download continues if its clients disconnect.
@@ -76,11 +101,15 @@ impl SharedCache {
         source: Source,
     ) -> watch::Receiver<Progress> {
         let (mut fills, key) = (self.fills.lock(), (digest.clone(), size));
-        if let Some(progress) = fills.get(&key) {
-            return progress.subscribe();
+        if let Some(running) = fills.get(&key) {
+            return running.progress.subscribe();
         }
         let (progress, follower) = watch::channel(Progress::Waiting);
-        fills.insert(key, progress.clone());
+        let running = RunningFill {
+            progress: progress.clone(),
+            detours: 0,
+        };
+        fills.insert(key, running);
         drop(fills);
         let fill = Fill {
             cache: Arc::clone(self),

@@ -4,6 +4,7 @@
 //! miss. `DESIGN.md` has the reasons.
 
 mod cache;
+mod demand;
 mod directory;
 mod disk;
 mod fill;

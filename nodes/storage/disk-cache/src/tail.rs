@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,17 +12,21 @@ use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cache::{Origin, SharedCache};
+use crate::cache::SharedCache;
 use crate::disk::TIMEOUT;
 use crate::fill::{FillError, Progress};
 
 /// A range that begins further ahead of the download is read from the bucket: a request takes no longer than these bytes.
 const NEAR: u64 = 4 << 20;
 
+/// The same applies only until such ranges of all clients add up to one copy of the blob. Further ones wait this long for the
+/// download to reach them, which is less than the idle timeout of a proxy.
+const WAITS_FOR: Duration = Duration::from_secs(20);
+
 /// A blob that is being added.
 #[derive(Debug, Clone)]
 pub(crate) struct ArrivingBlob {
-    origin: Arc<dyn Origin>,
+    cache: Arc<SharedCache>,
     digest: Digest,
     size: u64,
     /// `None` once the reader has turned to the bucket.
@@ -30,13 +35,13 @@ pub(crate) struct ArrivingBlob {
 
 impl ArrivingBlob {
     pub(crate) fn open(
-        cache: &SharedCache,
+        cache: &Arc<SharedCache>,
         digest: &Digest,
         size: u64,
         progress: watch::Receiver<Progress>,
     ) -> OpenFile {
         let object = Box::new(Self {
-            origin: Arc::clone(&cache.origin),
+            cache: Arc::clone(cache),
             digest: digest.clone(),
             size,
             progress: Some(progress),
@@ -46,6 +51,14 @@ impl ArrivingBlob {
             modified: None,
             object,
         }
+    }
+
+    fn is_far_ahead(&self, offset: u64) -> bool {
+        let written = |progress: &watch::Receiver<Progress>| match &*progress.borrow() {
+            Progress::Writing(held) | Progress::Stored(held) => held.length,
+            Progress::Waiting | Progress::Failed(_) => 0,
+        };
+        offset > self.progress.as_ref().map_or(0, written) + NEAR
     }
 
     fn error(&self, cause: impl fmt::Display) -> StoreError {
@@ -59,13 +72,14 @@ impl FileContent for ArrivingBlob {
     }
 
     fn read(mut self: Box<Self>, range: Range<u64>) -> ByteStream {
-        self.progress.take_if(|progress| {
-            let written = match &*progress.borrow() {
-                Progress::Writing(held) | Progress::Stored(held) => held.length,
-                Progress::Waiting | Progress::Failed(_) => 0,
-            };
-            range.start > written + NEAR
-        });
+        let is_far_ahead = self.is_far_ahead(range.start);
+        if is_far_ahead
+            && self
+                .cache
+                .allow_detour(&self.digest, self.size, range.end - range.start)
+        {
+            self.progress = None;
+        }
         let tail = Tail {
             blob: *self,
             range,
@@ -117,8 +131,16 @@ impl Tail {
             Progress::Writing(held) => held.length > start,
             Progress::Stored(_) | Progress::Failed(_) => true,
         };
+        let patience = if self.blob.is_far_ahead(start) {
+            WAITS_FOR
+        } else {
+            Duration::MAX
+        };
         let news = match &mut self.blob.progress {
-            Some(progress) => progress.wait_for(has_news).await.ok().map(|it| it.clone()),
+            Some(progress) => match timeout(patience, progress.wait_for(has_news)).await {
+                Ok(Ok(news)) => Some(news.clone()),
+                _late_or_ended => None,
+            },
             None => None,
         };
         match news {
@@ -133,7 +155,7 @@ impl Tail {
             _ => self.blob.progress = None,
         }
         let blob = &self.blob;
-        let opened = blob.origin.open(&blob.digest, blob.size).await?;
+        let opened = blob.cache.origin.open(&blob.digest, blob.size).await?;
         if opened.size != blob.size {
             return Err(self.blob.error("its size has changed"));
         }

@@ -12,6 +12,7 @@ use roadstead_oci::Digest;
 use roadstead_telemetry::metrics::DiskCacheMetrics;
 use roadstead_util::format_size;
 
+use crate::demand::Demand;
 use crate::directory::{self, Directory, DirectoryLock};
 use crate::index::{Blob, Index, Shortage, Tier};
 use crate::space::{Limits, Space, Usage, on_disk};
@@ -24,6 +25,7 @@ pub(crate) struct Volume {
     pub(crate) metrics: DiskCacheMetrics,
     /// Never held during I/O.
     pub(crate) index: Mutex<Index>,
+    pub(crate) demand: Mutex<Demand>,
     max_size: u64,
     /// Held during each change of the directory, and only by blocking threads.
     lock: Mutex<Option<DirectoryLock>>,
@@ -50,6 +52,7 @@ impl Volume {
             usage: Arc::default(),
             metrics,
             index: Mutex::new(Index::new(limits.bytes)),
+            demand: Mutex::default(),
             max_size: settings.max_size,
             lock: Mutex::default(),
             is_open: AtomicBool::new(false),
@@ -220,8 +223,10 @@ impl Volume {
 
     /// Whether the cache takes a blob, as far as its size decides.
     pub(crate) fn admits(&self, digest: &Digest, size: u64) -> bool {
+        let is_wanted = || self.demand.lock().is_repeated(digest);
+        let is_pinned = || self.index.lock().is_pinned(digest);
         size <= self.limits.largest
-            || (on_disk(size) <= self.limits.bytes && self.index.lock().is_pinned(digest))
+            || (on_disk(size) <= self.limits.bytes && (is_wanted() || is_pinned()))
     }
 
     pub(crate) fn set_pinned(&self, pinned: HashMap<Digest, u64>) {

@@ -347,6 +347,10 @@ impl<I: Interceptor, D: AsDriver> FencedWrites for Intercepted<I, D> {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl<I: Interceptor, D: AsDriver> UploadStore for Intercepted<I, D> {
+    fn largest_segment(&self) -> u64 {
+        self.driver().largest_segment()
+    }
+
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let call = self.other(Op::Stage, 1);
         self.run(call, self.driver().stage(hint)).await

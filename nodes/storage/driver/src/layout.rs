@@ -56,6 +56,11 @@ pub fn blob(digest: &Digest) -> StorePath {
     StorePath::of_parts(&[BLOBS, algorithm, hex.split_at(2).0, hex])
 }
 
+/// A file that does not exist, for tests of the storage. It lies among the images, which every login may read.
+pub fn probe() -> StorePath {
+    StorePath::of_parts(&["/docker/registry/v2/probe"])
+}
+
 pub fn repositories() -> StorePath {
     StorePath::of_parts(&[REPOSITORIES])
 }

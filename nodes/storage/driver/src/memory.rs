@@ -32,6 +32,7 @@ struct MemoryFiles {
     files: BTreeMap<String, File>,
     staged: BTreeMap<String, File>,
     stages: u64,
+    largest_segment: Option<u64>,
     epochs: BTreeSet<u64>,
 }
 

@@ -7,22 +7,24 @@ use std::sync::atomic::AtomicBool;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lru::LruCache;
 use parking_lot::Mutex;
+use roadstead_util::KeyedLocks;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::signing::SigningRight;
-use crate::{ObjectInfo, ObjectKeys, ObjectLocks};
+use crate::{ObjectInfo, ObjectKeys};
 
 /// Concurrent requests of one call.
 pub const AT_ONCE: usize = 16;
 /// Finished staged objects in memory, so that publishing one needs no HEAD: a few hundred bytes each.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4096).expect("is not zero");
-/// The most memory for parts that are read from the store and joined, of all uploads together; or one part, if that is
-/// larger.
-const JOINED: u64 = 128 << 20;
+/// The most memory for parts that wait only for the store, of all uploads together; or one part, if that is larger. These are
+/// the parts that are read from the store and joined, and the additional parts in flight of fast uploads.
+const SHARED_MEMORY: u64 = 128 << 20;
 const UNIT: u64 = 1 << 20;
 
 /// The properties of a store that the driver adapts to.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent properties")]
 pub struct ServiceProfile {
     /// The name under which configurations know the driver.
     pub name: &'static str,
@@ -30,8 +32,12 @@ pub struct ServiceProfile {
     pub signing_role: &'static str,
     /// Bytes of an upload's part, except the last.
     pub part_size: usize,
-    /// Parts of one upload that may be sent at a time.
-    pub parallel_parts: usize,
+    /// The most parts of one object.
+    pub most_parts: u32,
+    /// The store takes a part only after the one before it.
+    pub needs_parts_in_order: bool,
+    /// The most sources of one [`join`](crate::ObjectService::join).
+    pub most_sources: usize,
     /// Conditions on writes and deletions always work. Stores that speak S3 may refuse, ignore or misjudge them.
     pub has_strict_conditions: bool,
     /// Deleting an object that does not exist is an error.
@@ -50,7 +56,7 @@ pub struct Bucket {
     pub keys: ObjectKeys,
     pub signing: SigningRight,
     /// Objects that are being published or completed.
-    pub locks: ObjectLocks,
+    pub locks: KeyedLocks,
     /// Staged objects that this process finished, by key.
     pub(crate) finished: Mutex<LruCache<String, ObjectInfo>>,
     /// Whether the store honours the condition of a copy. The first publication tests it.
@@ -65,12 +71,12 @@ pub struct Bucket {
 
 impl Bucket {
     pub fn new(profile: ServiceProfile, keys: ObjectKeys) -> Self {
-        let memory_units = units(JOINED.max(profile.part_size as u64));
+        let memory_units = units(SHARED_MEMORY.max(profile.part_size as u64));
         Self {
             profile,
             keys,
             signing: SigningRight::new(profile.signing_role),
-            locks: ObjectLocks::default(),
+            locks: KeyedLocks::default(),
             finished: Mutex::new(LruCache::new(REMEMBERED)),
             has_conditional_copies: OnceCell::new(),
             requires_fences: AtomicBool::new(false),
@@ -80,7 +86,7 @@ impl Bucket {
         }
     }
 
-    /// Waits until a part of that size can be joined in memory. The store's pace frees it, never a client's.
+    /// Waits for its turn at the memory for a part of that size. The store's pace frees it, never a client's.
     pub async fn reserve_memory(&self, bytes: u64) -> OwnedSemaphorePermit {
         let units = units(bytes).min(self.memory_units);
         let permit = Arc::clone(&self.memory).acquire_many_owned(units).await;

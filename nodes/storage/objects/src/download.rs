@@ -1,8 +1,12 @@
 //! Downloads that resume after a broken connection, and use several connections while the client waits for the store.
 //!
-//! Stores limit each connection: Amazon recommends one for each 85 to 90 MB/s, with ranges of 8 or 16 MB.
+//! A download begins with *paced* parts, which it reads one after the other at the pace of its consumer. If the store is the
+//! limit, it continues with many *early* parts, which are read into memory before their turn.
+
+mod window;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +16,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 use roadstead_storage_driver::{ByteStream, StoreError};
 use roadstead_util::{BUFFERS, Backoff, Reservation, UNRESERVED};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::Failure;
+use window::EarlyWindow;
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;
@@ -26,19 +32,19 @@ const PIECE: usize = 256 << 10;
 const AHEAD: usize = 1;
 /// The range of a request that is read at the pace of its consumer. Most layers are smaller.
 const PACED_PART: u64 = 32 << 20;
-/// The range of a request that is read into memory before its turn.
-const EARLY_PART: u64 = 8 << 20;
-/// Enough for an early part that arrives in pieces of 4 KiB.
+/// The range of an early part. For the same memory, many small ones are faster than a few large ones.
+const EARLY_PART: u64 = 2 << 20;
+/// Enough for an early part that arrives in pieces of 1 KiB.
 const EARLY_PIECES: usize = 2048;
-/// Requests of one download at a time.
-const PARTS: usize = 4;
-/// Bytes that a consumer takes before any early part. More than sockets hold for a client that reads nothing.
-const EARLY_AFTER: u64 = 16 << 20;
-/// Bytes for each millisecond that a consumer waits, below which early parts help. With a faster store, processors are
-/// the limit.
-const SLOW_BELOW: u128 = 512 << 10;
-/// Early parts of all downloads: 64 MiB, if the budget for buffers has room. A download that gets none goes on with one connection.
-static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
+/// An early part that its consumer has not taken after this time is dropped, so that a stalled client keeps no memory.
+const KEPT_FOR: Duration = Duration::from_secs(5);
+/// The next paced part is requested this many bytes before the end of the present one.
+const NEXT_PART_AT: u64 = 8 << 20;
+/// Early parts of all downloads: 80 MiB, if the budget for buffers has room. A download that gets none goes on with one connection.
+static EARLY_PARTS: Semaphore = Semaphore::const_new(40);
+/// A download holds at most this many early parts for each that is free. So there are some for a new one, and all tend
+/// to equal shares.
+const HELD_FOR_EACH_FREE: usize = 4;
 /// Broken connections in a row without a byte, before the read fails.
 const BREAKS: u32 = 4;
 /// The same for a client's request, which has one retry.
@@ -72,13 +78,12 @@ pub(crate) fn download(object: Box<dyn ObjectVersion>, range: Range<u64>) -> Byt
 
 struct PartedDownload {
     object: Arc<dyn ObjectVersion>,
+    /// The offset of the consumer's next byte.
+    position: u64,
     /// Not requested yet.
     rest: Range<u64>,
     parts: VecDeque<DownloadPart>,
-    /// Bytes that the consumer has taken.
-    taken: u64,
-    /// How long it waited for them.
-    waited: Duration,
+    window: EarlyWindow,
     early_parts: &'static Semaphore,
     /// Of the request that opened the download: another task may read it.
     budget: Option<RequestBudget>,
@@ -87,10 +92,11 @@ struct PartedDownload {
 }
 
 struct DownloadPart {
-    pieces: mpsc::Receiver<Result<(Bytes, Reservation), StoreError>>,
+    /// The task of an early part can empty it.
+    pieces: Arc<Mutex<PieceReceiver>>,
     /// Bytes that the consumer has not taken.
     left: u64,
-    _memory: Option<SemaphorePermit<'static>>,
+    is_early: bool,
 }
 
 impl PartedDownload {
@@ -101,10 +107,10 @@ impl PartedDownload {
     ) -> ByteStream {
         let download = Self {
             object,
+            position: rest.start,
             rest,
             parts: VecDeque::new(),
-            taken: 0,
-            waited: Duration::ZERO,
+            window: EarlyWindow::closed(),
             early_parts,
             budget: RequestBudget::current(),
             patience: RequestBudget::new(BudgetOptions {
@@ -118,68 +124,130 @@ impl PartedDownload {
     }
 
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
-        self.request_more();
-        let Some(part) = self.parts.front_mut() else {
-            return Ok(None);
-        };
-        let began = Instant::now();
-        self.patience.progress();
-        let piece = self.patience.wait(part.pieces.recv()).await;
-        self.waited += began.elapsed();
-        let piece = piece.ok_or_else(|| invalid(&*self.object, "stalled").into_error())?;
-        let (piece, _memory) =
-            piece.ok_or_else(|| invalid(&*self.object, "was cut off").into_error())??;
-        part.left -= piece.len() as u64;
-        self.taken += piece.len() as u64;
-        if part.left == 0 {
-            self.parts.pop_front();
-        }
-        Ok(Some((piece, self)))
-    }
+        loop {
+            self.request_early_parts();
+            self.request_paced_part();
+            let Some(part) = self.parts.front_mut() else {
+                return Ok(None);
+            };
 
-    /// Requests the next part if it is due, or if the consumer has to wait.
-    fn request_more(&mut self) {
-        if self.rest.is_empty() {
-            return;
-        }
-        let Some(current) = self.parts.front() else {
-            return self.request(PACED_PART, AHEAD, None);
-        };
-        if self.taken < EARLY_AFTER || self.parts.len() == PARTS {
-            return;
-        }
-        if u128::from(self.taken) < self.waited.as_millis() * SLOW_BELOW {
-            let needed = usize::try_from(EARLY_PART).unwrap_or(usize::MAX);
-            // Its pieces are charged as they arrive.
-            let has_room = BUFFERS.for_connection().resize_if_plenty(needed);
-            if has_room && let Ok(memory) = self.early_parts.try_acquire() {
-                self.request(EARLY_PART, EARLY_PIECES, Some(memory));
+            let began = Instant::now();
+            self.patience.progress();
+            let receiving = poll_fn(|context| part.pieces.lock().poll_recv(context));
+            let piece = match self.patience.wait(receiving).await {
+                Some(Some(piece)) => piece?.0,
+                Some(None) if part.is_early => {
+                    self.window = EarlyWindow::closed();
+                    self.drop_parts();
+                    continue;
+                }
+                Some(None) => return Err(invalid(&*self.object, "was cut off").into_error()),
+                None => return Err(invalid(&*self.object, "stalled").into_error()),
+            };
+
+            let length = piece.len() as u64;
+            self.window.record(length, began.elapsed(), part.is_early);
+            self.position += length;
+            part.left -= length;
+            if part.left == 0 {
+                self.parts.pop_front();
             }
-        } else if self.parts.len() == 1 && current.left < EARLY_PART && current.pieces.is_empty() {
-            // No pause between two parts.
-            self.request(PACED_PART, AHEAD, None);
+            return Ok(Some((piece, self)));
         }
     }
 
-    fn request(&mut self, most: u64, ahead: usize, memory: Option<SemaphorePermit<'static>>) {
+    /// Their bytes are requested again.
+    fn drop_parts(&mut self) {
+        self.parts.clear();
+        self.rest.start = self.position;
+    }
+
+    fn request_early_parts(&mut self) {
+        if self.window.size() == 0 {
+            return;
+        }
+
+        // The rest of a paced part would come over one connection, while all others wait.
+        if self.parts.front().is_some_and(|part| !part.is_early) {
+            let is_long = self.rest.end - self.position > NEXT_PART_AT;
+            if !is_long || self.early_parts.available_permits() < 2 || !has_room() {
+                return;
+            }
+            self.drop_parts();
+        }
+
+        while !self.rest.is_empty()
+            && self.parts.len() < self.window.size()
+            && self.parts.len() < HELD_FOR_EACH_FREE * self.early_parts.available_permits()
+            && has_room()
+            && let Ok(memory) = self.early_parts.try_acquire()
+        {
+            self.request(Some(memory));
+        }
+    }
+
+    /// Requests a paced part if there is no other, or so that there is no pause between two.
+    fn request_paced_part(&mut self) {
+        let is_due = self.parts.front().is_none_or(|current| {
+            !current.is_early
+                && self.parts.len() == 1
+                && current.left < NEXT_PART_AT
+                && current.pieces.lock().is_empty()
+        });
+        if is_due && !self.rest.is_empty() {
+            self.request(None);
+        }
+    }
+
+    /// With `memory` the part is an early one.
+    fn request(&mut self, memory: Option<SemaphorePermit<'static>>) {
+        let is_early = memory.is_some();
+        let (most, ahead) = if is_early {
+            (EARLY_PART, EARLY_PIECES)
+        } else {
+            (PACED_PART, AHEAD)
+        };
         let range = self.rest.start..self.rest.end.min(self.rest.start.saturating_add(most));
         self.rest.start = range.end;
+
         let (sender, pieces) = mpsc::channel(ahead);
+        let pieces = Arc::new(Mutex::new(pieces));
+        let untaken = Arc::downgrade(&pieces);
         self.parts.push_back(DownloadPart {
             pieces,
             left: range.end - range.start,
-            _memory: memory,
+            is_early,
         });
-        let pumping = pump(Arc::clone(&self.object), range, sender);
+
+        let object = Arc::clone(&self.object);
+        let pumping = async move {
+            pump(object, range, &sender).await;
+            if is_early
+                && timeout(KEPT_FOR, sender.closed()).await.is_err()
+                && let Some(pieces) = untaken.upgrade()
+            {
+                let mut pieces = pieces.lock();
+                while pieces.try_recv().is_ok() {}
+            }
+            drop(memory);
+        };
         tokio::spawn(RequestBudget::scope(self.budget.clone(), pumping));
     }
 }
+
+/// Whether the budget for buffers has room for an early part. Its pieces are charged as they arrive.
+fn has_room() -> bool {
+    let needed = usize::try_from(EARLY_PART).unwrap_or(usize::MAX);
+    BUFFERS.for_connection().resize_if_plenty(needed)
+}
+
+type PieceReceiver = mpsc::Receiver<Result<(Bytes, Reservation), StoreError>>;
 
 /// Sends pieces to the consumer of a stream.
 type PieceSender = mpsc::Sender<Result<(Bytes, Reservation), StoreError>>;
 
 /// Reads until the range is complete, or the consumer is gone.
-async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
+async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: &PieceSender) {
     let (mut at, mut breaks) = (range.start, 0);
     while at < range.end {
         let before = at;
@@ -190,7 +258,7 @@ async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: Pie
         let broken = tokio::select! {
             biased;
             () = pieces.closed() => return,
-            read = read_on(&*object, &mut at, range.end, &pieces) => match read {
+            read = read_on(&*object, &mut at, range.end, pieces) => match read {
                 Ok(()) => return,
                 Err(broken) => broken,
             },

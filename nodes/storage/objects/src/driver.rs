@@ -315,6 +315,11 @@ impl FencedWrites for ObjectDriver {
 
 #[async_trait]
 impl UploadStore for ObjectDriver {
+    fn largest_segment(&self) -> u64 {
+        let profile = &self.service.bucket().profile;
+        (profile.part_size as u64).saturating_mul(profile.most_parts.into())
+    }
+
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         // Bytes that have arrived are kept for the client's next request.
         budget::commit();

@@ -13,9 +13,9 @@ pub mod expiring_removals;
 mod failure;
 pub mod fence;
 mod hung_attempts;
+mod join;
 mod keys;
 pub mod list;
-mod locks;
 mod marks;
 mod names;
 mod probe;
@@ -36,7 +36,6 @@ pub use connection::StoreConnection;
 pub use driver::ObjectDriver;
 pub use failure::{Failure, FailureCause, xml_element};
 pub use keys::{ObjectKeys, escaped, escaped_path};
-pub use locks::{ObjectLock, ObjectLocks};
 pub use probe::{learn_marks, probe_key};
 pub use read::ObjectBody;
 pub use retries::{RetryPolicy, StoreAttempts, without_retries};
@@ -45,4 +44,4 @@ pub use service::{
     CONTENT_TYPE, LargeUpload, ListPage, ObjectInfo, ObjectListing, ObjectService, ObjectWrite,
     Part, PutCondition, SentPart, SignatureValidity, SignedRequest, range_header,
 };
-pub use stage::PartTasks;
+pub use stage::part_tasks::PartTasks;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use roadstead_storage_driver::StorePath;
 use roadstead_storage_driver::layout::{self, own};
 use tokio::time::{Instant, sleep};
 
@@ -18,10 +17,9 @@ const PROBED_BYTES: usize = 4096;
 /// Several probes must fail for so long before the store takes no writes: longer than the retries of a request last.
 const FAILING_FOR: Duration = Duration::from_secs(4);
 
-/// An object that does not exist. It lies among the images, which every login may read.
+/// The key of an object that does not exist.
 pub fn probe_key(service: &dyn ObjectService) -> String {
-    let root = service.bucket().keys.directory(&StorePath::root());
-    format!("{root}docker/registry/v2/probe")
+    service.bucket().keys.file(&layout::probe())
 }
 
 /// Asks once for that object. If the answer may be another server's, a listing decides.

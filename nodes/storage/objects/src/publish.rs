@@ -7,7 +7,7 @@ use roadstead_storage_driver::{PublishAttempt, PublishOutcome, StagedUpload, Sto
 
 use crate::failure::optional;
 use crate::{
-    Bucket, Failure, FailureCause, ObjectInfo, ObjectService, PutCondition, all_ordered, remove,
+    Failure, FailureCause, ObjectInfo, ObjectService, PutCondition, all_ordered, join, remove,
 };
 
 /// Retries before staged objects count as lost, where each write gives an object a new version.
@@ -79,7 +79,7 @@ impl Publication<'_> {
             // The blob may be old, and damaged: it does not count as new.
             Err(failure) => {
                 let target = self.find_after(failure).await?;
-                Ok(Some(compare(self.service.bucket(), self.segments, &target)))
+                Ok(Some(self.compare(&target).await))
             }
         }
     }
@@ -87,9 +87,7 @@ impl Publication<'_> {
     async fn look_up_and_join(&self) -> Result<PublishOutcome, StoreError> {
         let found = optional(self.service.head(self.key).await).map_err(Failure::into_error)?;
         let damaged = match found {
-            Some(target) if self.may_keep(&target) => {
-                return Ok(compare(self.service.bucket(), self.segments, &target));
-            }
+            Some(target) if self.may_keep(&target) => return Ok(self.compare(&target).await),
             damaged => damaged,
         };
 
@@ -199,21 +197,46 @@ impl Publication<'_> {
             return put.await.map(drop);
         }
 
-        let service = Arc::clone(self.service);
-        service.join(sources, self.key, self.attempt).await
+        Box::pin(join::join(self.service, sources, self.key, self.attempt)).await
     }
-}
 
-/// Equal checksums save reading the target. Different ones prove nothing: they also depend on parts and encryption.
-fn compare(bucket: &Bucket, segments: &[StagedUpload], target: &ObjectInfo) -> PublishOutcome {
-    if let [only] = segments
-        && bucket.profile.versions_are_checksums
-        && !target.version.is_empty()
-        && let Some(key) = bucket.keys.staged(&only.staging_key)
-        && let Some(staged) = bucket.finished.lock().get(&key)
-        && staged.version == target.version
-    {
-        return PublishOutcome::Identical;
+    /// Saves the caller from reading a target that exists, where its bytes are known.
+    async fn compare(&self, target: &ObjectInfo) -> PublishOutcome {
+        if self.has_same_checksum(target) || self.is_of_earlier_attempt(target).await {
+            PublishOutcome::Identical
+        } else {
+            PublishOutcome::Existed
+        }
     }
-    PublishOutcome::Existed
+
+    /// Different checksums prove nothing: they also depend on parts and encryption.
+    fn has_same_checksum(&self, target: &ObjectInfo) -> bool {
+        let bucket = self.service.bucket();
+        if let [only] = self.segments
+            && bucket.profile.versions_are_checksums
+            && !target.version.is_empty()
+            && let Some(key) = bucket.keys.staged(&only.staging_key)
+            && let Some(staged) = bucket.finished.lock().get(&key)
+        {
+            return staged.version == target.version;
+        }
+        false
+    }
+
+    /// A target that is newer than the last segment comes from an earlier attempt, or from another push of the same verified
+    /// bytes. Reading a large one would make each retry of the client as slow as the request that has timed out.
+    async fn is_of_earlier_attempt(&self, target: &ObjectInfo) -> bool {
+        let keys = &self.service.bucket().keys;
+        if self.attempt == PublishAttempt::Again
+            && let Some(key) = self
+                .segments
+                .last()
+                .and_then(|it| keys.staged(&it.staging_key))
+            && let Ok(last) = self.service.head(&key).await
+            && let Some(staged_at) = last.modified
+        {
+            return target.modified > Some(staged_at);
+        }
+        false
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_storage_driver::UrlMethod;
-use roadstead_util::{FailureStreak, system_clock};
+use roadstead_util::system_clock;
 use tokio::time::Instant;
 
 use crate::fence::{self, LIFETIME};
@@ -21,13 +21,15 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_SIZE: usize = 64 << 10;
 
+/// A policy of the store may refuse only URLs with a long life. So each with a longer one than this is tried first.
+const USUAL_LIFETIME: Duration = Duration::from_mins(20);
+
 /// Whether signatures work, as far as known.
 #[derive(Debug)]
 pub struct SigningRight {
     /// The role that a login without the right needs.
     role: &'static str,
     state: Mutex<SigningState>,
-    short_logins: FailureStreak,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ struct SigningState {
     /// The next try, and the last failure.
     suspended: Option<(Instant, String)>,
     checked_at: Option<Instant>,
+    /// The shortest lifetime of a URL that was refused, and logged, since such a URL last worked.
+    refused_lifetime: Option<Duration>,
 }
 
 impl SigningRight {
@@ -42,7 +46,6 @@ impl SigningRight {
         Self {
             role,
             state: Mutex::default(),
-            short_logins: FailureStreak::default(),
         }
     }
 
@@ -101,6 +104,20 @@ impl SigningRight {
         unsigned(what, error)
     }
 
+    /// The failure of a redirect whose URL would have to last too long.
+    fn refuse_lifetime(&self, what: &str, lifetime: Duration, reason: &str) -> Failure {
+        let refused = &mut self.state.lock().refused_lifetime;
+        if refused.is_none_or(|logged| lifetime < logged) {
+            *refused = Some(lifetime);
+            let minutes = lifetime.as_secs() / 60;
+            tracing::info!(
+                minutes,
+                "{reason}: this process itself sends the blobs whose URL must last so long"
+            );
+        }
+        unsigned(what, reason.to_owned())
+    }
+
     fn resume(&self) {
         if self.state.lock().suspended.take().is_some() {
             tracing::info!("signed URLs of the storage work again");
@@ -120,19 +137,24 @@ pub async fn redirect(
     method: UrlMethod,
     lifetime: Duration,
 ) -> Result<String, Failure> {
-    const TOO_SHORT: &str = "the temporary credentials of the storage end before a redirect would";
-    let short_logins = &service.bucket().signing.short_logins;
+    let (what, right) = (service.describe("sign", key), &service.bucket().signing);
     if !service.login_outlasts(lifetime).await {
-        if short_logins.begin() {
-            tracing::info!(
-                "{TOO_SHORT}: this process sends all blobs itself until their source gives longer ones"
-            );
-        }
-        return Err(unsigned(&service.describe("sign", key), TOO_SHORT.into()));
+        let reason = "the temporary credentials of the storage end before a redirect would";
+        return Err(right.refuse_lifetime(&what, lifetime, reason));
     }
-    short_logins.end();
+
     let valid = validity(service, lifetime).await;
-    optional(service, key, true, service.read_url(key, method, valid)).await
+    let url = optional(service, key, true, service.read_url(key, method, valid)).await?;
+    if lifetime > USUAL_LIFETIME && check(service, lifetime).await.is_err() {
+        let reason = "the storage refuses signed URLs with a long life";
+        return Err(right.refuse_lifetime(&what, lifetime, reason));
+    }
+
+    let mut state = right.state.lock();
+    state
+        .refused_lifetime
+        .take_if(|refused| *refused <= lifetime);
+    Ok(url)
 }
 
 /// By the store's clock. If its responses have no date, this machine's clock has to do.
@@ -165,9 +187,9 @@ async fn optional<T>(
     let needs_check = right.begin(&what, is_redirect)?;
     let signed = async {
         if needs_check {
-            let mut checked = check(service).await;
+            let mut checked = check(service, LIFETIME).await;
             if checked.is_err() && service.forget_key().await {
-                checked = check(service).await;
+                checked = check(service, LIFETIME).await;
             }
             checked?;
             right.resume();
@@ -182,8 +204,8 @@ async fn optional<T>(
 }
 
 /// Reads an object that does not exist by a signed URL. Only a refusal counts: an outage says nothing about signatures.
-async fn check(service: &dyn ObjectService) -> Result<(), Failure> {
-    let (key, valid) = (probe_key(service), validity(service, LIFETIME).await);
+async fn check(service: &dyn ObjectService, lifetime: Duration) -> Result<(), Failure> {
+    let (key, valid) = (probe_key(service), validity(service, lifetime).await);
     let url = service.read_url(&key, UrlMethod::Get, valid).await?;
     let what = service.describe("get", &key);
     let request = http::Request::get(url).body(String::new());

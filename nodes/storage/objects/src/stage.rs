@@ -1,20 +1,23 @@
 //! Writing an upload: one object if it is small, else equal parts of a large one.
 
+pub(crate) mod part_tasks;
 mod spill;
+mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes, BytesMut};
-use roadstead_storage_driver::{StagedUpload, StoreError, UploadWriter, budget};
+use roadstead_storage_driver::{StagedUpload, StoreError, UploadWriter};
 use roadstead_util::{BUFFERS, Reservation, UNRESERVED};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::{Failure, LargeUpload, ObjectInfo, ObjectService, Part, SentPart, remove};
+use crate::{Failure, LargeUpload, ObjectInfo, ObjectService, Part, remove};
+use part_tasks::PartTasks;
 use spill::SpilledBytes;
+use window::PartWindow;
 
 /// A buffer that grows beyond this gets the addresses for a whole part. They take memory only when they are written.
 const GROWN: usize = 1 << 20;
@@ -29,49 +32,13 @@ const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 /// The memory of a part until it is sent: reserved as it arrived, and for joining it with spilled bytes.
 type PartMemory = (Reservation, Option<OwnedSemaphorePermit>);
 
-/// The parts of one object, each sent by a task. Dropping this cancels them.
-#[derive(Debug, Default)]
-pub struct PartTasks {
-    running: JoinSet<Result<SentPart, Failure>>,
-    sent: Vec<SentPart>,
-}
-
-impl PartTasks {
-    /// Begins to send a part as soon as fewer than `window` are in flight.
-    pub async fn spawn(
-        &mut self,
-        window: usize,
-        send: impl Future<Output = Result<SentPart, Failure>> + Send + 'static,
-    ) -> Result<(), Failure> {
-        self.wait_below(window).await?;
-        self.running.spawn(budget::inherit(send));
-        Ok(())
-    }
-
-    /// Waits for all parts, and returns them in order.
-    pub async fn finish(&mut self) -> Result<Vec<SentPart>, Failure> {
-        self.wait_below(1).await?;
-        self.sent.sort_by_key(|part| part.index);
-        Ok(std::mem::take(&mut self.sent))
-    }
-
-    async fn wait_below(&mut self, window: usize) -> Result<(), Failure> {
-        while self.running.len() >= window
-            && let Some(sent) = self.running.join_next().await
-        {
-            let sent = sent.map_err(|lost| Failure::invalid("send a part", lost.to_string()));
-            self.sent.push(sent??);
-        }
-        Ok(())
-    }
-}
-
 /// An upload in progress, with its last part in memory as far as the budget has room.
 #[derive(Debug)]
 pub(crate) struct ObjectStage {
     service: Arc<dyn ObjectService>,
     staging_key: String,
     key: String,
+    part_size: usize,
     /// The current part: its beginning in the store, and the rest in memory since that time.
     spilled: SpilledBytes,
     tail: BytesMut,
@@ -82,6 +49,7 @@ pub(crate) struct ObjectStage {
     large: Option<LargeUpload>,
     parts: u32,
     tasks: PartTasks,
+    window: PartWindow,
     /// The object may exist, and no caller knows it yet.
     is_written: bool,
 }
@@ -90,10 +58,12 @@ impl ObjectStage {
     pub(crate) fn new(service: &Arc<dyn ObjectService>, hint: &str) -> Result<Self, StoreError> {
         let staging_key = format!("{hint}.{}", uuid::Uuid::new_v4().simple());
         let key = service.bucket().keys.staged(&staging_key);
+        let profile = &service.bucket().profile;
         Ok(Self {
             service: Arc::clone(service),
             staging_key,
             key: key.ok_or(StoreError::Damaged)?,
+            part_size: profile.part_size,
             spilled: SpilledBytes::new(service),
             tail: BytesMut::new(),
             tail_since: Instant::now(),
@@ -102,13 +72,14 @@ impl ObjectStage {
             large: None,
             parts: 0,
             tasks: PartTasks::default(),
+            window: PartWindow::new(profile),
             is_written: false,
         })
     }
 
     /// Fills the current part. A full part is sent only when more bytes come, since the last part may be small.
     async fn append(&mut self, mut piece: Bytes) -> Result<(), Failure> {
-        let size = self.service.bucket().profile.part_size;
+        let size = self.part_size;
         while !piece.is_empty() {
             if self.part_length() >= size {
                 self.send_tail(false).await?;
@@ -144,7 +115,7 @@ impl ObjectStage {
             if self.memory.resize(length) {
                 return Ok(true);
             }
-            match self.tasks.running.len() {
+            match self.tasks.in_flight()? {
                 0 => sleep(MEMORY_PAUSE).await,
                 own_parts => self.tasks.wait_below(own_parts).await?,
             }
@@ -184,7 +155,7 @@ impl ObjectStage {
             Some(upload) => upload.clone(),
             none => none.insert(service.begin_large(&self.key).await?).clone(),
         };
-        let (content, memory) = self.take_part().await?;
+        let (content, mut memory) = self.take_part().await?;
         let part = Part {
             index: self.parts,
             offset: self.length - content.len() as u64,
@@ -192,13 +163,18 @@ impl ObjectStage {
             is_last,
         };
         self.parts += 1;
-        let window = service.bucket().profile.parallel_parts;
+
+        let slot = self
+            .window
+            .slot(&mut self.tasks, service.bucket(), &mut memory.0);
+        let slot = slot.await?;
         let send = async move {
             let sent = service.send_part(&upload, part).await;
             drop(memory);
+            slot.end();
             sent
         };
-        self.tasks.spawn(window, send).await
+        self.tasks.spawn(usize::MAX, send).await
     }
 
     /// Makes the object. Returns its version, or `None` while the store still assembles it.
@@ -228,6 +204,12 @@ impl UploadWriter for ObjectStage {
             self.append(piece).await.map_err(Failure::writing)?;
         }
         Ok(())
+    }
+
+    fn expect_length(&mut self, length: u64) {
+        let most_parts = self.service.bucket().profile.most_parts;
+        let least = usize::try_from(length.div_ceil(most_parts.into())).unwrap_or(usize::MAX);
+        self.part_size = self.part_size.max(least);
     }
 
     async fn release_memory(&mut self) -> Result<(), StoreError> {
@@ -261,7 +243,7 @@ impl Drop for ObjectStage {
             return;
         }
         let (service, key) = (Arc::clone(&self.service), std::mem::take(&mut self.key));
-        let mut running = std::mem::take(&mut self.tasks.running);
+        let running = std::mem::take(&mut self.tasks);
         tokio::spawn(async move {
             // A part that arrives after the abort may stay.
             running.shutdown().await;

@@ -60,11 +60,11 @@ impl CloudFront {
         !known.is_some_and(|(ranges, client)| ranges.contains(client))
     }
 
-    /// The URL for `GET` and `HEAD`. `None` if signing fails.
-    pub(crate) fn url(&self, path: &StorePath) -> Option<String> {
+    /// The URL for `GET` and `HEAD`, which outlasts the `download`. `None` if signing fails.
+    pub(crate) fn url(&self, path: &StorePath, download: Duration) -> Option<String> {
         let resource = format!("{}{}", self.root, path.relative());
         let now = since_epoch((self.clock)());
-        let expires = now.saturating_add(self.lifetime).as_secs();
+        let expires = now.saturating_add(self.lifetime.max(download)).as_secs();
         // The distribution builds the same text from the URL, so no space may differ.
         let policy = format!(
             r#"{{"Statement":[{{"Resource":"{resource}","Condition":{{"DateLessThan":{{"AWS:EpochTime":{expires}}}}}}}]}}"#

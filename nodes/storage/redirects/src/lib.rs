@@ -21,6 +21,12 @@ pub use rsa::KeyError;
 /// Time in which a client may begin to read at a URL of the store, as in the CNCF registry.
 const STORE_URL_LIFETIME: Duration = Duration::from_mins(20);
 
+/// A URL outlasts a download at this rate, in bytes a second: clients such as ollama use one URL for all ranges of a layer.
+const SLOW_RATE: u64 = 5_000_000;
+
+/// The limit of all stores is seven days.
+const LONGEST_LIFETIME: Duration = Duration::from_hours(123);
+
 /// Makes the URLs of redirects. By default they are the store's own. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Redirects {
@@ -57,19 +63,24 @@ impl Redirects {
         !matches!(*self.target, Target::Store) || store.has_urls()
     }
 
-    /// The URL at which this client reads a file of the store. `None`: the registry has to send it.
+    /// The URL at which this client reads a file of the store, of this size. `None`: the registry has to send it.
     pub async fn url(
         &self,
         store: &dyn Driver,
         path: &StorePath,
+        size: u64,
         method: UrlMethod,
         client: Option<IpAddr>,
     ) -> Result<Option<String>, StoreError> {
+        let download = Duration::from_secs(size / SLOW_RATE).min(LONGEST_LIFETIME);
         let url = match &*self.target {
             Target::BaseUrl(base) => Some(format!("{base}/{}", path.relative())),
-            Target::CloudFront(cloudfront) if cloudfront.serves(client) => cloudfront.url(path),
+            Target::CloudFront(cloudfront) if cloudfront.serves(client) => {
+                cloudfront.url(path, download)
+            }
             Target::CloudFront(_) | Target::Store => {
-                store.redirect(path, method, STORE_URL_LIFETIME).await?
+                let lifetime = STORE_URL_LIFETIME.max(download);
+                store.redirect(path, method, lifetime).await?
             }
         };
         Ok(url.map(|url| self.rewrites.iter().fold(url, url::rewrite)))

@@ -22,8 +22,8 @@ pub(crate) async fn send(
     content: Bytes,
 ) -> Result<SentPart, Failure> {
     const UPLOAD: &str = "UploadPart";
-    if u64::from(index) >= MOST_PARTS {
-        let too_many = "would have more than 10000 parts; a larger chunksize takes more";
+    if index >= MOST_PARTS {
+        let too_many = "would have more than 10000 parts";
         return Err(invalid(UPLOAD, key, too_many));
     }
     let checksum = checksum::of(&content).await;

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use roadstead_objects::{
-    Failure, LargeUpload, ObjectInfo, ObjectService as _, SentPart, range_header, read,
+    Failure, LargeUpload, ObjectInfo, ObjectService as _, SentPart, all_ordered, range_header, read,
 };
 
 use crate::attempts::Pace;
@@ -73,8 +73,8 @@ async fn copy(
 /// Checks that the sources still have the entity tags they had before the copies. A staged object is written once, so equal
 /// tags prove that the copies are right.
 pub(crate) async fn check(store: &S3Service, sources: &[ObjectInfo]) -> Result<(), Failure> {
-    for known in sources {
-        let now = store.head(&known.key).await?;
+    let lookups = sources.iter().map(|source| store.head(&source.key));
+    for (known, now) in sources.iter().zip(all_ordered(lookups.collect()).await?) {
         let is_same = known.version.is_empty() || now.version == known.version;
         if !is_same || now.size != known.size {
             let what = describe(COPY, &known.key);

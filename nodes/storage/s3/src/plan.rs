@@ -3,10 +3,13 @@
 use std::ops::Range;
 
 /// The most parts of an object in S3.
-pub(crate) const MOST_PARTS: u64 = 10_000;
+pub(crate) const MOST_PARTS: u32 = 10_000;
 
 /// The smallest part in S3, except for the last one.
 pub(crate) const LEAST_PART: u64 = 5 << 20;
+
+/// The largest copy, and the largest copied part.
+pub(crate) const MOST_COPY: u64 = 5 << 30;
 
 /// Bytes of a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +25,7 @@ pub(crate) type PlannedPart = Vec<Span>;
 /// many.
 pub(crate) fn plan(lengths: &[u64], size: u64) -> Vec<PlannedPart> {
     let total: u64 = lengths.iter().sum();
-    let size = size.max(total.div_ceil(MOST_PARTS)).max(1);
+    let size = size.max(total.div_ceil(MOST_PARTS.into())).max(1);
     let mut parts: Vec<PlannedPart> = Vec::new();
     let mut room = 0;
     for (source, &length) in lengths.iter().enumerate() {
@@ -46,21 +49,42 @@ pub(crate) fn plan(lengths: &[u64], size: u64) -> Vec<PlannedPart> {
     parts
 }
 
-/// A part size that lets the store copy all parts: sources of equal length, as a gateway's chunks have, are divided evenly.
-/// `most` limits copied parts; `size` is for parts that this process may have to join.
+/// A part size that lets the store copy most bytes: sources of equal length, as a gateway's chunks have, are divided evenly.
+/// `most` limits copied parts, unless there would be too many; `size` is for parts that this process may have to join.
 pub(crate) fn part_size(lengths: &[u64], most: u64, size: u64) -> u64 {
-    let Some((&length, others)) = lengths.split_first() else {
-        return size;
+    let mut full = match lengths {
+        [] => return size,
+        [_only] => return most,
+        [full @ .., _last] => full.to_vec(),
     };
-    let Some((_last, others)) = others.split_last() else {
-        return most;
-    };
-    if others.iter().any(|other| *other != length) {
-        return size;
-    }
-    (length.div_ceil(most).max(1)..=length / LEAST_PART)
-        .find(|parts| length % parts == 0)
-        .map_or(size, |parts| length / parts)
+    full.sort_unstable();
+
+    let least = lengths.iter().sum::<u64>().div_ceil(MOST_PARTS.into());
+    let even = divisor(full[full.len() / 2], least.max(LEAST_PART), most);
+    even.filter(|even| joined_bytes(lengths, *even) <= joined_bytes(lengths, size))
+        .unwrap_or(size)
+}
+
+/// The largest divisor of `length` between `least` and `most`, or else the smallest above both.
+fn divisor(length: u64, least: u64, most: u64) -> Option<u64> {
+    let counts = length.div_ceil(MOST_COPY).max(1)..=length / least;
+    let sizes = counts
+        .filter(|count| length.is_multiple_of(*count))
+        .map(|count| length / count);
+
+    let preferred = sizes.clone().find(|size| *size <= most);
+    preferred.or_else(|| sizes.min().filter(|_| least > LEAST_PART))
+}
+
+/// The bytes that this process has to read and upload.
+fn joined_bytes(lengths: &[u64], size: u64) -> u64 {
+    let joined = plan(lengths, size)
+        .into_iter()
+        .filter(|part| part.len() > 1);
+    joined
+        .flatten()
+        .map(|span| span.range.end - span.range.start)
+        .sum()
 }
 
 #[cfg(test)]
@@ -106,9 +130,29 @@ mod tests {
         assert_eq!(of(&[34, 34]), 17);
         assert_eq!(of(&[3, 3, 3]), 10, "too small for a part");
         assert_eq!(of(&[32, 17, 32]), 10);
+        assert_eq!(
+            of(&[32, 32, 32, 32, 32, 32, 3, 29, 32, 32, 1]),
+            32,
+            "one chunk was resumed"
+        );
         assert_eq!(of(&[]), 10);
         let odd = 37 * MIB + 1;
         assert_eq!(part_size(&[odd, odd], 32 * MIB, 10 * MIB), 10 * MIB);
+    }
+
+    #[test]
+    fn the_store_copies_all_parts_of_a_very_large_layer() {
+        const MIB: u64 = 1 << 20;
+        const LAYER: u64 = 500_000_000_000;
+        // The segments of one request, the joined chunks of a gateway, and chunks of a client.
+        for length in [100_000 * MIB, 320_000 * MIB, 100_000_000, 64 * MIB] {
+            let mut lengths = vec![length; usize::try_from(LAYER / length).unwrap()];
+            lengths.push(LAYER % length);
+
+            let parts = plan(&lengths, part_size(&lengths, 32 * MIB, 10 * MIB));
+            assert!(parts.len() <= MOST_PARTS as usize, "{length}");
+            assert!(parts.iter().all(|spans| spans.len() == 1), "{length}");
+        }
     }
 
     proptest! {
@@ -129,7 +173,7 @@ mod tests {
 
         #[test]
         fn there_are_never_too_many(length in 0_u64..1 << 42) {
-            prop_assert!(plan(&[length], 5 << 20).len() as u64 <= MOST_PARTS);
+            prop_assert!(plan(&[length], 5 << 20).len() <= MOST_PARTS as usize);
         }
     }
 }

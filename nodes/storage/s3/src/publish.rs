@@ -5,18 +5,15 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use roadstead_config::S3Parts;
 use roadstead_objects::{
-    CONTENT_TYPE, Failure, ObjectInfo, ObjectService as _, escaped_path, read,
+    CONTENT_TYPE, Failure, ObjectInfo, ObjectService as _, all_ordered, escaped_path, read,
 };
 use roadstead_storage_driver::PublishAttempt;
 
 use crate::assemble::BlobAssembly;
 use crate::attempts::Pace;
 use crate::objects::{etag, with_attributes};
-use crate::plan::Span;
+use crate::plan::{MOST_COPY, Span};
 use crate::service::S3Service;
-
-/// The largest copy, and the largest copied part.
-const MOST_COPY: u64 = 5 << 30;
 
 /// What a copy does if its target exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,9 +85,15 @@ pub(crate) async fn read_spans(
     sources: &[ObjectInfo],
     spans: Vec<Span>,
 ) -> Result<Bytes, Failure> {
-    let mut all = BytesMut::new();
+    let mut reads = Vec::with_capacity(spans.len());
     for span in spans {
-        all.extend_from_slice(&read::range(store, &sources[span.source], span.range).await?);
+        reads.push(read::range(store, &sources[span.source], span.range));
+    }
+    let pieces = all_ordered(reads).await?;
+
+    let mut all = BytesMut::with_capacity(pieces.iter().map(Bytes::len).sum());
+    for piece in pieces {
+        all.extend_from_slice(&piece);
     }
     Ok(all.freeze())
 }

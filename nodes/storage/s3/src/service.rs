@@ -27,13 +27,11 @@ use crate::credentials::time_left;
 use crate::discards::Discards;
 use crate::failure::{HEAD_OBJECT, describe, invalid, is_ended_upload};
 use crate::objects::{ObjectAttributes, etag, length, with_attributes};
+use crate::plan::MOST_PARTS;
 use crate::publish::ExistingTarget;
 use crate::{
     completion, discards, fence, listing, multipart, objects, publish, remove, sign, unfinished,
 };
-
-/// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
-const PARALLEL_PARTS: usize = 2;
 
 /// A bucket of S3, or of a compatible store.
 #[derive(derive_more::Debug)]
@@ -61,7 +59,9 @@ impl S3Service {
             name: "s3aws",
             signing_role: "presigned requests",
             part_size: usize::try_from(settings.parts.chunk).unwrap_or(usize::MAX),
-            parallel_parts: PARALLEL_PARTS,
+            most_parts: MOST_PARTS,
+            needs_parts_in_order: false,
+            most_sources: MOST_PARTS as usize,
             has_strict_conditions: false,
             reports_missing_deletes: false,
             versions_are_checksums: true,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_machine::ClusterId;
-use roadstead_proto::MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::metadata_client::MetadataClient;
+use roadstead_proto::{ANSWER_BYTES, MESSAGE_BYTES};
 use roadstead_util::{Backoff, jitter};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -112,7 +112,7 @@ impl GroupClient {
 
     fn member_client(&self, connection: MemberConnection) -> MemberClient {
         MetadataClient::with_interceptor(connection, ClusterHeader(self.cluster.get().cloned()))
-            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_decoding_message_size(ANSWER_BYTES)
             .max_encoding_message_size(MESSAGE_BYTES)
     }
 

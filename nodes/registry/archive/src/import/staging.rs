@@ -318,7 +318,8 @@ where
 
         let mut writer = None;
         if let Some(store) = self.store().filter(|_| blob.work != BlobWork::Check) {
-            writer = Some(store.stage("import").await?);
+            let stage = writer.insert(store.stage("import").await?);
+            stage.expect_length(file.size);
         }
 
         let pieces = stream::iter(file.offsets()).then(|at| read_piece(file.clone(), at));

@@ -6,9 +6,10 @@ use roadstead_metadata_client::{Command, Outcome, Segment, SessionId, SessionOri
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage_driver::{PublishAttempt, StagedUpload, StoreError};
 
+use super::segments::StagedSegment;
 use super::session::UploadPhase;
 use super::small::is_unstaged;
-use super::{Chunk, StagedChunk, Uploads, refusal};
+use super::{Chunk, Uploads, refusal};
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
 use crate::receive::hash;
 
@@ -22,6 +23,10 @@ impl SealedUpload {
     pub(super) fn first(segments: Vec<Segment>) -> Self {
         let attempt = PublishAttempt::First;
         Self { segments, attempt }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.length).sum()
     }
 
     fn repeated(segments: Vec<Segment>) -> Self {
@@ -60,14 +65,19 @@ impl Uploads {
         let staged = self
             .receive_chunk(origin, offset, hasher.clone(), chunk)
             .await?;
-        let (tail, hasher) = match staged {
-            None => (None, hasher),
-            Some(StagedChunk { segment, received }) => {
+        let (offset, tail, hasher) = match staged {
+            None => (offset, None, hasher),
+            Some(StagedSegment {
+                offset,
+                segment,
+                received,
+                ..
+            }) => {
                 if let Err(cut_off) = received.end {
                     self.discard(vec![segment]);
                     return Err(cut_off.into());
                 }
-                (Some(segment), received.hasher)
+                (offset, Some(segment), received.hasher)
             }
         };
 
@@ -196,6 +206,8 @@ impl Uploads {
     ) -> Result<(), RegistryError> {
         let name = &origin.repository;
         let session = origin.session.to_string();
+        let size = sealed.size();
+        let _publication = self.begin_publication(name, digest, size).await;
         let mut guard = self.backend.register_write(blob_objects(name, digest));
 
         for _ in 0..GUARD_ATTEMPTS {
@@ -203,7 +215,6 @@ impl Uploads {
             self.publish_once(name, digest, sealed, &guard).await?;
 
             if self.backend.is_valid(&guard)? {
-                let size = sealed.segments.iter().map(|segment| segment.length).sum();
                 self.backend.caches.disk.uploaded(&session, digest, size);
                 return Ok(());
             }
@@ -230,8 +241,7 @@ impl Uploads {
             .publish_verified(digest, &staged, *attempt)
             .await?;
 
-        let size = segments.iter().map(|segment| segment.length).sum();
-        self.link(name, digest, size, guard).await
+        self.link(name, digest, sealed.size(), guard).await
     }
 
     /// Adds a stored, durable blob to the repository.

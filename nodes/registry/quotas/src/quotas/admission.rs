@@ -69,6 +69,27 @@ impl Quotas {
         Box::pin(self.decide(name, check)).await
     }
 
+    /// The smallest quota of the repository. No deletion makes room for a larger blob.
+    pub fn largest_blob(&self, name: &Name) -> Option<u64> {
+        self.of(name).iter().map(|quota| quota.limit).min()
+    }
+
+    /// Refuses an upload of at least these bytes if they exceed a whole quota.
+    pub async fn refuse_if_larger(
+        self: &Arc<Self>,
+        name: &Name,
+        bytes: u64,
+    ) -> Result<(), RegistryError> {
+        let quotas = self.of(name);
+        let Some(quota) = quotas.iter().find(|quota| bytes > quota.limit) else {
+            return Ok(());
+        };
+        let refuse = |state: &mut LedgerState| {
+            Err(self.refusal(state, quota, self.used(state, quota), bytes))
+        };
+        Box::pin(self.decide(name, refuse)).await
+    }
+
     /// Admits a blob whose bytes are verified, before it is stored. It counts until a manifest names it, or it is removed.
     pub async fn admit_upload(
         self: &Arc<Self>,

@@ -24,9 +24,11 @@ use crate::connect::{CloudConnectError, has_objects, unanswered};
 const PROFILE: ServiceProfile = ServiceProfile {
     name: "azure",
     signing_role: "the role Storage Blob Delegator on the storage account",
-    // Up to 50,000 parts make an object: 488 GiB.
     part_size: 10 << 20,
-    parallel_parts: 2,
+    most_parts: 50_000,
+    needs_parts_in_order: false,
+    // Each source ends with a short block. The full ones of the largest layer, 32,768, must fit beside these.
+    most_sources: 16_000,
     has_strict_conditions: true,
     reports_missing_deletes: true,
     versions_are_checksums: false,

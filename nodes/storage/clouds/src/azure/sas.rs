@@ -16,9 +16,9 @@ use tokio::sync::Mutex;
 use super::VERSION;
 
 /// Azure's limit is seven days.
-pub(super) const KEY_VALID: Duration = Duration::from_hours(48);
-/// A key is renewed this long before it expires: longer than any signature is valid.
-const RENEWED_BEFORE: Duration = Duration::from_hours(12);
+pub(super) const KEY_VALID: Duration = Duration::from_hours(160);
+/// A key is renewed this long before it expires: longer than any signature is valid, also that for the largest layer.
+const RENEWED_BEFORE: Duration = Duration::from_hours(124);
 /// A signature begins this long ago, since the clocks of the store's servers differ. A key begins before its signatures.
 pub(super) const BACKDATED: Duration = Duration::from_mins(1);
 

@@ -48,8 +48,10 @@ fn bucket(settings: &GcsSettings) -> Bucket {
         name: "gcs",
         signing_role: "its service account the role Service Account Token Creator on itself",
         part_size: usize::try_from(settings.chunk).unwrap_or(usize::MAX),
-        // The store takes the bytes of an object in their order.
-        parallel_parts: 1,
+        most_parts: u32::MAX,
+        needs_parts_in_order: true,
+        // The limit of a composition.
+        most_sources: 32,
         has_strict_conditions: true,
         reports_missing_deletes: true,
         versions_are_checksums: false,
@@ -98,7 +100,7 @@ fn connect(
     let (account, rights) = match found {
         // An emulator wants no token.
         None | Some(FileLogin::User(..)) if is_emulator => (account, LoginRights::Anonymous),
-        None => (account, LoginRights::All),
+        None => (account, LoginRights::SignedByGoogle),
         Some(found) => log_in(account, found, &client).map_err(login)?,
     };
     Ok(GoogleService {
@@ -120,16 +122,19 @@ fn log_in(
     let mut for_signatures = client.for_credentials();
     let (rights, email) = match &login {
         FileLogin::Key(key) => {
-            return Ok((account.with_service_account_key(key), LoginRights::All));
+            return Ok((account.with_service_account_key(key), LoginRights::OwnKey));
         }
         FileLogin::User(_, file) => {
-            return Ok((account.with_application_credentials(file), LoginRights::All));
+            return Ok((
+                account.with_application_credentials(file),
+                LoginRights::SignedByGoogle,
+            ));
         }
         // Only a service account can sign.
         FileLogin::External(_) => (LoginRights::Unsigned, String::new()),
         FileLogin::Impersonated(_, target) => {
             for_signatures.google_iam = target.origin();
-            (LoginRights::All, target.email().to_owned())
+            (LoginRights::SignedByGoogle, target.email().to_owned())
         }
     };
     let signing = GcpSigningCredential {

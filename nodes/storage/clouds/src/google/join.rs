@@ -2,14 +2,11 @@
 
 use http::Method;
 use http::header::CONTENT_TYPE;
-use roadstead_objects::{Failure, ObjectInfo, ObjectService as _, escaped};
+use roadstead_objects::{Failure, ObjectInfo, escaped};
 
 use super::answers::{FIELDS, Rewrite, json, object};
 use super::{GoogleService, JSON};
 use crate::call::Call;
-
-/// The most sources of one composition.
-const MOST: usize = 32;
 
 impl GoogleService {
     pub(super) async fn join_sources(
@@ -17,46 +14,10 @@ impl GoogleService {
         sources: &[ObjectInfo],
         key: &str,
     ) -> Result<(), Failure> {
-        if let [source] = sources {
-            return self.copy(source, key).await;
+        match sources {
+            [source] => self.copy(source, key).await,
+            _ => self.compose(sources, key).await.map(drop),
         }
-        let mut temporary = Vec::new();
-        let joined = self.compose_all(sources, key, &mut temporary).await;
-        for ObjectInfo { key, .. } in temporary {
-            if let Err(failure) = self.delete(&key, None).await {
-                tracing::debug!(
-                    ?failure,
-                    "could not remove a temporary object; the periodic purge of uploads removes it"
-                );
-            }
-        }
-        joined
-    }
-
-    /// Joins groups of sources until one composition is enough.
-    async fn compose_all(
-        &self,
-        sources: &[ObjectInfo],
-        key: &str,
-        temporary: &mut Vec<ObjectInfo>,
-    ) -> Result<(), Failure> {
-        let mut sources = sources.to_vec();
-        while sources.len() > MOST {
-            let mut joined = Vec::new();
-            for group in sources.chunks(MOST) {
-                let [first, _, ..] = group else {
-                    joined.extend_from_slice(group);
-                    continue;
-                };
-                // Beside the staged objects, so that a leftover is found.
-                let key = format!("{}.{}", first.key, temporary.len());
-                let source = self.compose(group, &key).await?;
-                temporary.push(source.clone());
-                joined.push(source);
-            }
-            sources = joined;
-        }
-        self.compose(&sources, key).await.map(drop)
     }
 
     async fn compose(&self, sources: &[ObjectInfo], key: &str) -> Result<ObjectInfo, Failure> {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -16,15 +17,18 @@ use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
 };
 
-use super::GoogleService;
 use super::answers::{FIELDS, Objects, json, object};
 use super::sign::IF_GENERATION;
 use super::upload::required_generation;
+use super::{GoogleService, LoginRights};
 use crate::call::{Call, OCTETS, value};
 use crate::fence;
 
 /// The most keys in one answer.
 const PAGE: usize = 1000;
+
+/// Google rotates the keys with which it signs for an account, and promises that a signature works for this long.
+const ROTATED_AFTER: Duration = Duration::from_hours(12);
 
 #[async_trait]
 impl ObjectService for GoogleService {
@@ -136,6 +140,10 @@ impl ObjectService for GoogleService {
             UrlMethod::Head => Method::HEAD,
         };
         self.signed(method, key, None, valid).await
+    }
+
+    async fn login_outlasts(&self, lifetime: Duration) -> bool {
+        self.rights != LoginRights::SignedByGoogle || lifetime <= ROTATED_AFTER
     }
 
     async fn send_signed(&self, key: &str, request: SignedRequest) -> Result<(), Failure> {

@@ -33,7 +33,7 @@ impl GoogleService {
         valid: SignatureValidity,
     ) -> Result<String, Failure> {
         let what = format!("gcs sign {key}");
-        if self.rights != LoginRights::All {
+        if matches!(self.rights, LoginRights::Anonymous | LoginRights::Unsigned) {
             return Err(self
                 .bucket
                 .signing

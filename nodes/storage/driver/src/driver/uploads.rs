@@ -14,6 +14,11 @@ use crate::{StoreError, StorePath};
 /// Takes the bytes of uploads.
 #[async_trait]
 pub trait UploadStore: Send + Sync + fmt::Debug {
+    /// The most bytes that a stage takes, unless it [knows their number](UploadWriter::expect_length) in advance.
+    fn largest_segment(&self) -> u64 {
+        u64::MAX
+    }
+
     /// A new segment for an upload's bytes, outside of the layout. `hint` becomes part of its staging key:
     /// letters, digits and dashes.
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError>;
@@ -79,6 +84,9 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
 pub trait UploadWriter: Send + fmt::Debug {
     /// Appends all pieces. After an error or a dropped future, the stage is unusable.
     async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError>;
+
+    /// Announces the length of the segment, before the first write. A very long one then takes more memory.
+    fn expect_length(&mut self, _length: u64) {}
 
     /// Frees the memory of bytes that were written and are not stored yet: the client has paused, and memory is short.
     async fn release_memory(&mut self) -> Result<(), StoreError> {

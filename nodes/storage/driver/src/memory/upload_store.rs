@@ -12,8 +12,19 @@ use crate::driver::{
 };
 use crate::{StoreError, StorePath};
 
+impl MemoryDriver {
+    /// Refuses longer segments from now on, as a bucket refuses too many parts.
+    pub fn limit_segments(&self, bytes: u64) {
+        self.lock().largest_segment = Some(bytes);
+    }
+}
+
 #[async_trait]
 impl UploadStore for MemoryDriver {
+    fn largest_segment(&self) -> u64 {
+        self.lock().largest_segment.unwrap_or(u64::MAX)
+    }
+
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let mut store = self.lock();
         store.stages += 1;
@@ -115,6 +126,13 @@ impl UploadWriter for MemoryStage {
 
     async fn finish(self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let length = length(&self.pieces);
+        if length > self.store.largest_segment() {
+            return Err(StoreError::other(
+                "staging an upload".to_owned(),
+                "too long",
+            ));
+        }
+
         self.store
             .lock()
             .staged

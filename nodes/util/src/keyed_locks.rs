@@ -1,4 +1,4 @@
-//! Locks on objects that are being written, within this process.
+//! Locks by name, within this process.
 //!
 //! A store may take longer to complete an upload than a load balancer waits for an answer. So the work continues when its request
 //! is dropped, and the retry waits for it instead of beginning again.
@@ -9,21 +9,21 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Locked objects by key, each with a channel that closes when the lock is dropped.
+/// The locked keys, each with a channel that closes when the lock is dropped.
 #[derive(Clone, Debug, Default)]
-pub struct ObjectLocks(Arc<Mutex<HashMap<String, watch::Receiver<()>>>>);
+pub struct KeyedLocks(Arc<Mutex<HashMap<String, watch::Receiver<()>>>>);
 
-/// The exclusive right to write an object, until it is dropped.
+/// The exclusive right to a key, until it is dropped.
 #[derive(Debug)]
-pub struct ObjectLock {
-    locks: ObjectLocks,
+pub struct KeyedLock {
+    locks: KeyedLocks,
     key: String,
     _closes_when_dropped: watch::Sender<()>,
 }
 
-impl ObjectLocks {
-    /// Waits until no other request writes the object. Returns the lock, and whether it had to wait.
-    pub async fn lock(&self, key: &str) -> (ObjectLock, bool) {
+impl KeyedLocks {
+    /// Waits until no other request holds the key. Returns the lock, and whether it had to wait.
+    pub async fn lock(&self, key: &str) -> (KeyedLock, bool) {
         let mut has_waited = false;
         loop {
             match self.try_lock(key) {
@@ -34,7 +34,11 @@ impl ObjectLocks {
         }
     }
 
-    /// Waits until no request writes the object.
+    pub fn is_locked(&self, key: &str) -> bool {
+        self.0.lock().contains_key(key)
+    }
+
+    /// Waits until the present holder of the key has dropped it.
     pub async fn wait(&self, key: &str) {
         let other = self.0.lock().get(key).cloned();
         if let Some(other) = other {
@@ -42,14 +46,14 @@ impl ObjectLocks {
         }
     }
 
-    fn try_lock(&self, key: &str) -> Result<ObjectLock, watch::Receiver<()>> {
+    fn try_lock(&self, key: &str) -> Result<KeyedLock, watch::Receiver<()>> {
         let mut all = self.0.lock();
         if let Some(other) = all.get(key) {
             return Err(other.clone());
         }
         let (sender, receiver) = watch::channel(());
         all.insert(key.to_owned(), receiver);
-        Ok(ObjectLock {
+        Ok(KeyedLock {
             locks: self.clone(),
             key: key.to_owned(),
             _closes_when_dropped: sender,
@@ -61,7 +65,7 @@ async fn closed(mut other: watch::Receiver<()>) {
     while other.changed().await.is_ok() {}
 }
 
-impl Drop for ObjectLock {
+impl Drop for KeyedLock {
     fn drop(&mut self) {
         self.locks.0.lock().remove(&self.key);
     }
@@ -73,7 +77,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_locked_object_is_written_by_one_request_at_a_time() {
-        let locks = ObjectLocks::default();
+        let locks = KeyedLocks::default();
         let (first, has_waited) = locks.lock("a").await;
         assert!(!has_waited);
         locks.wait("b").await;

@@ -1,0 +1,100 @@
+//! How many parts of one upload are in flight.
+//!
+//! Stores limit the rate of each connection, so a fast client needs many. An upload always gets two parts from the budget for
+//! buffers. Further ones take the bucket's shared memory, for which all uploads queue in turn.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use roadstead_util::{BUFFERS, Reservation};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::part_tasks::PartTasks;
+use crate::{Bucket, Failure, ServiceProfile};
+
+/// The parts in flight at the start, which need no shared memory.
+const OWN_PARTS: usize = 2;
+
+/// A part that takes longer shows that the link or the store is the limit. More parts would only run into their timeouts.
+const QUICK: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct PartWindow {
+    size: Arc<AtomicUsize>,
+    least: usize,
+    most: usize,
+    own: Arc<Semaphore>,
+}
+
+/// The place of a part in the window.
+#[derive(Debug)]
+pub(super) struct PartSlot {
+    size: Arc<AtomicUsize>,
+    least: usize,
+    most: usize,
+    taken_at: Instant,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl PartWindow {
+    pub(super) fn new(profile: &ServiceProfile) -> Self {
+        let (least, most) = if profile.needs_parts_in_order {
+            (1, 1)
+        } else {
+            // An operator who has lowered the budget has little memory.
+            (OWN_PARTS, OWN_PARTS + BUFFERS.limit() / profile.part_size)
+        };
+        Self {
+            size: Arc::new(AtomicUsize::new(least)),
+            least,
+            most,
+            own: Arc::new(Semaphore::new(least)),
+        }
+    }
+
+    /// Waits until a further part may be sent. If it gets shared memory, its `reserved` memory is released.
+    pub(super) async fn slot(
+        &self,
+        tasks: &mut PartTasks,
+        bucket: &Bucket,
+        reserved: &mut Reservation,
+    ) -> Result<PartSlot, Failure> {
+        while let in_flight = tasks.in_flight()?
+            && in_flight >= self.size.load(Ordering::Relaxed)
+        {
+            tasks.wait_below(in_flight).await?;
+        }
+
+        // A part that was joined from spilled bytes has no reservation, and holds shared memory already.
+        let length = reserved.bytes() as u64;
+        let permit = tokio::select! {
+            biased;
+            Ok(own) = Arc::clone(&self.own).acquire_owned() => own,
+            shared = bucket.reserve_memory(length) => {
+                reserved.release();
+                shared
+            }
+        };
+        Ok(PartSlot {
+            size: Arc::clone(&self.size),
+            least: self.least,
+            most: self.most,
+            taken_at: Instant::now(),
+            _permit: permit,
+        })
+    }
+}
+
+impl PartSlot {
+    /// Frees the slot. The window triples with each round of quick parts, and shrinks with each slow one.
+    pub(super) fn end(self) {
+        let is_quick = self.taken_at.elapsed() < QUICK;
+        self.size
+            .update(Ordering::Relaxed, Ordering::Relaxed, |size| {
+                let wanted = if is_quick { size + 2 } else { size / 2 };
+                wanted.clamp(self.least, self.most)
+            });
+    }
+}
