@@ -44,6 +44,15 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: nodes
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       topologySpreadConstraints:
         - labelSelector:
             matchLabels:

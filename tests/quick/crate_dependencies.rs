@@ -46,14 +46,14 @@ const ALLOWED: &str = "
     content: auth cache config disk-cache http-server images journal metadata-client oci pulls quotas redirects repository sharing storage-driver storage-state tag-rules telemetry verify webhooks
     last-known: cache config content disk-cache images metadata-client oci repository storage-driver telemetry
     tokens: auth config metadata-client oci storage-driver telemetry
-    mirror: commands config content http-server images metadata-client oci pulls repository storage-driver telemetry upstream
+    mirror: commands config content http-server images metadata-client oci pulls repository storage-driver storage-state telemetry upstream
     replication: auth cache commands config content http-server images journal metadata-client mirror oci quotas repository storage-driver tag-rules tokens upstream verify
     archive: commands config content http-server images journal oci repository storage-driver tag-rules
     backup: config journal oci repository storage-driver verify
     admin: commands config content images metadata-client oci repository storage-driver storage-state verify
     gc: admin config content journal machine metadata-client mirror oci quotas repository storage-driver telemetry webhooks
     retention: admin config content images journal metadata-client oci quotas replication repository storage-driver tag-rules telemetry
-    jobs: admin archive content gc journal metadata-client mirror oci quotas replication repository retention storage-driver storage-state telemetry verify
+    jobs: admin archive config content gc journal metadata-client mirror oci quotas replication repository retention storage-driver storage-state telemetry verify
     api: admin admission auth commands config content http-server images jobs journal last-known metadata-client mirror oci replication repository retention sharing storage-driver storage-state tag-rules telemetry tokens webhooks
     web: admin admission api auth config content http-server images journal metadata-client mirror oci quotas replication repository retention storage-driver tag-rules telemetry tokens
     server: acme admin api auth cache clouds config content disk-cache gateway http-client http-server jobs listen metadata-client metadata-server mirror objects oci pem pulls redirects replication s3 sharing storage-driver storage-state telemetry tokens verify web webhooks

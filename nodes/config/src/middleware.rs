@@ -51,7 +51,7 @@ pub struct CloudFrontSettings {
     pub private_key: PathBuf,
     /// `keypairid` (text): `cloudfront`: the id of its public key. Required.
     pub key_pair_id: String,
-    /// `duration` (duration): `cloudfront`: time for which a URL is valid. Default: `20m`.
+    /// `duration` (duration): `cloudfront`: least time for which a URL is valid. Default: `20m`.
     pub duration: Duration,
     /// `ipfilteredby` (`none`, `aws`, `awsregion`): `cloudfront`: which clients download from the bucket instead: none,
     /// all in AWS, or those in certain AWS regions. Default: `none`.

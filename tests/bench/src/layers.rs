@@ -47,7 +47,12 @@ pub(crate) enum LayerWork {
     SlowNode,
 }
 
-pub(crate) fn run(bench: &Bench, works: &[LayerWork], programs: &[ServerKind], out: &mut impl Write) -> Result<()> {
+pub(crate) fn run(
+    bench: &Bench,
+    works: &[LayerWork],
+    programs: &[ServerKind],
+    out: &mut impl Write,
+) -> Result<()> {
     let layer = Layer::of(bench.sizes.large);
     for work in works {
         match work {
@@ -94,7 +99,9 @@ impl Layer {
 
         let sent = tokio::time::Instant::now();
         let session = connection.answer(Body::Kept)?.expect(202)?.path()?;
-        client.call("PUT", &closing(&session, &self.digest), b"")?.expect(201)?;
+        client
+            .call("PUT", &closing(&session, &self.digest), b"")?
+            .expect(201)?;
         Ok(sent.elapsed())
     }
 
@@ -102,7 +109,11 @@ impl Layer {
         let mut connection = Client::new(target)?.connection;
         connection.send(&[&connection.request("GET", path, "")])?;
         let length = connection.answer(Body::Discarded)?.expect(200)?.length;
-        ensure!(length == self.size, "{length} bytes instead of {}", self.size);
+        ensure!(
+            length == self.size,
+            "{length} bytes instead of {}",
+            self.size
+        );
         Ok(())
     }
 

@@ -21,7 +21,11 @@ fn a_node_with_a_slow_storage_is_named_and_avoided_until_it_recovers() {
         addr
     });
 
-    let gateway = Gateway::start(&[], "  health: {interval: 200ms, timeout: 10s, slowstart: 0}\n", &cluster.found_by());
+    let gateway = Gateway::start(
+        &[],
+        "  health: {interval: 200ms, timeout: 10s, slowstart: 0}\n",
+        &cluster.found_by(),
+    );
     gateway.wait_until(quick, "up");
     gateway.wait_until(slow, "up");
     let app = gateway.repository("app");
@@ -35,7 +39,9 @@ fn a_node_with_a_slow_storage_is_named_and_avoided_until_it_recovers() {
         assert_eq!(app.tags(), ["v1"]);
         gateway.node_state(slow) == "slow"
     });
-    wait_until("the status names it", DEADLINE, || status().contains(&format!("Node {slow} is slow")));
+    wait_until("the status names it", DEADLINE, || {
+        status().contains(&format!("Node {slow} is slow"))
+    });
 
     let before = served_by_slow_node();
     for _ in 0..50 {
@@ -48,5 +54,7 @@ fn a_node_with_a_slow_storage_is_named_and_avoided_until_it_recovers() {
         assert_eq!(app.tags(), ["v1"]);
         served_by_slow_node() > before
     });
-    wait_until("the status is clear", DEADLINE, || !status().contains("is slow"));
+    wait_until("the status is clear", DEADLINE, || {
+        !status().contains("is slow")
+    });
 }

@@ -152,11 +152,18 @@ fn pushes_fill_the_cache_and_pulls_need_no_download_after_a_restart() {
 fn a_large_layer_is_cached_from_its_second_download_on() {
     let site = Site::start(Options::default());
     let (bytes, digest) = site.push(20_000_000);
-    let (client, path) = (site.registry.client(), site.app().path(&format!("blobs/{digest}")));
+    let (client, path) = (
+        site.registry.client(),
+        site.app().path(&format!("blobs/{digest}")),
+    );
 
     client.head(&path).expect_status(307);
     for range in ["bytes=0-9999999", "bytes=10000000-"] {
-        client.call("GET", &path).header("Range", range).send().expect_status(307);
+        client
+            .call("GET", &path)
+            .header("Range", range)
+            .send()
+            .expect_status(307);
     }
     assert_eq!(site.downloads(), 0);
 

@@ -15,7 +15,10 @@ use roadstead_tests::{
 use super::{SOON, pattern};
 
 fn on(bucket: &MockBucket) -> Options {
-    Options::default().storage(seaweed::storage(&bucket.server.addr().to_string(), "layers"))
+    Options::default().storage(seaweed::storage(
+        &bucket.server.addr().to_string(),
+        "layers",
+    ))
 }
 
 fn digest_of(bytes: &[u8]) -> Digest {
@@ -24,24 +27,32 @@ fn digest_of(bytes: &[u8]) -> Digest {
 
 /// Sends the head of a `PATCH` to a new session.
 fn begin_patch(addr: SocketAddr, name: &str, headers: &str) -> TcpStream {
-    let session = Client::new(&format!("http://{addr}")).repository(name).open_upload();
+    let session = Client::new(&format!("http://{addr}"))
+        .repository(name)
+        .open_upload();
     let mut stream = TcpStream::connect(addr).expect("a connection");
     stream.set_read_timeout(Some(SOON)).expect("a timeout");
 
-    let head = format!("PATCH {} HTTP/1.1\r\nHost: {addr}\r\n{headers}\r\n", path_of(&session));
+    let head = format!(
+        "PATCH {} HTTP/1.1\r\nHost: {addr}\r\n{headers}\r\n",
+        path_of(&session)
+    );
     stream.write_all(head.as_bytes()).expect("sent");
     stream
 }
 
 fn first_status(stream: &TcpStream) -> String {
     let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line).expect("an answer");
+    BufReader::new(stream)
+        .read_line(&mut line)
+        .expect("an answer");
     line.split(' ').nth(1).expect("a status").to_owned()
 }
 
 #[test]
 fn a_layer_that_can_never_fit_is_refused_before_its_end() {
-    let registry = Registry::roadstead(Options::default().yaml("quotas: [{prefix: team, limit: 1MB}]\n"));
+    let registry =
+        Registry::roadstead(Options::default().yaml("quotas: [{prefix: team, limit: 1MB}]\n"));
     let gateway = Gateway::open(&[registry.addr()], "");
 
     for addr in [registry.addr(), gateway.addr()] {
@@ -74,7 +85,10 @@ fn a_fast_push_gets_many_connections_to_a_store_that_limits_each() {
     let registry = Registry::roadstead(on(&bucket));
 
     let layer = vec![0; 120 << 20];
-    registry.repository("app").push_blob(&layer, &digest_of(&layer)).expect_status(201);
+    registry
+        .repository("app")
+        .push_blob(&layer, &digest_of(&layer))
+        .expect_status(201);
     let at_once = bucket.traffic().most_parts_at_once;
     assert!(at_once > 3, "{at_once} parts");
 }
@@ -110,13 +124,26 @@ fn a_retry_waits_for_the_store_and_neither_sends_nor_reads_the_layer() {
     proxy.seen();
     let balancer = Client::with_timeout(&registry.url(), Duration::from_secs(1));
     assert!(balancer.call("PUT", &closing).try_send().is_none());
-    let has_seen = |words: [&str; 2]| proxy.seen().iter().any(|seen| words.iter().all(|word| seen.contains(word)));
-    wait_until("the store completes the blob", SOON, || has_seen(["POST", "uploadId="]));
+    let has_seen = |words: [&str; 2]| {
+        proxy
+            .seen()
+            .iter()
+            .any(|seen| words.iter().all(|word| seen.contains(word)))
+    };
+    wait_until("the store completes the blob", SOON, || {
+        has_seen(["POST", "uploadId="])
+    });
 
     thread::scope(|scope| {
         let put = scope.spawn(|| registry.client().call("PUT", &closing).send());
-        let head = scope.spawn(|| registry.client().head(&app.path(&format!("blobs/{digest}"))));
-        wait_until("the HEAD has missed the blob", SOON, || has_seen(["GET", "/_layers/"]));
+        let head = scope.spawn(|| {
+            registry
+                .client()
+                .head(&app.path(&format!("blobs/{digest}")))
+        });
+        wait_until("the HEAD has missed the blob", SOON, || {
+            has_seen(["GET", "/_layers/"])
+        });
         proxy.set(ProxyFault::None);
 
         put.join().expect("an answer").expect_status(201);
@@ -128,13 +155,20 @@ fn a_retry_waits_for_the_store_and_neither_sends_nor_reads_the_layer() {
 #[test]
 fn a_signed_url_outlasts_a_slow_download() {
     let bucket = MockBucket::start(BucketOptions::default());
-    let registry = Registry::roadstead(on(&bucket).env("REGISTRY_STORAGE_REDIRECT_DISABLE", "false"));
+    let registry =
+        Registry::roadstead(on(&bucket).env("REGISTRY_STORAGE_REDIRECT_DISABLE", "false"));
 
     for (size, seconds) in [(1_000_000_000, 1200), (500_000_000_000, 100_000)] {
         let digest = digest_of(&u64::to_le_bytes(size));
         let (root, hex) = ("layers/docker/registry/v2", digest.hex());
-        bucket.put_zeros(&format!("{root}/blobs/sha256/{}/{hex}/data", hex.split_at(2).0), size);
-        bucket.put(&format!("{root}/repositories/app/_layers/sha256/{hex}/link"), digest.as_str());
+        bucket.put_zeros(
+            &format!("{root}/blobs/sha256/{}/{hex}/data", hex.split_at(2).0),
+            size,
+        );
+        bucket.put(
+            &format!("{root}/repositories/app/_layers/sha256/{hex}/link"),
+            digest.as_str(),
+        );
 
         let redirect = registry.repository("app").blob(&digest).expect_status(307);
         let url = redirect.expect_header("location");

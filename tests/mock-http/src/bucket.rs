@@ -179,8 +179,13 @@ impl Objects {
             "PUT" if object.is_some() && request.header("if-none-match").is_some() => {
                 error(412, "PreconditionFailed")
             }
-            _ if request.query().split('&').any(|it| it.starts_with("upload")) => {
-                self.multipart(&key, request, body).unwrap_or_else(|refusal| *refusal)
+            _ if request
+                .query()
+                .split('&')
+                .any(|it| it.starts_with("upload")) =>
+            {
+                self.multipart(&key, request, body)
+                    .unwrap_or_else(|refusal| *refusal)
             }
             "GET" if key.is_empty() => self.list(request),
             "GET" | "HEAD" => {
@@ -257,7 +262,11 @@ impl Objects {
                     &(page + "<IsTruncated>true</IsTruncated>"),
                 );
             }
-            let (size, etag, time) = (object.content.length(), &object.etag, rfc3339(object.modified));
+            let (size, etag, time) = (
+                object.content.length(),
+                &object.etag,
+                rfc3339(object.modified),
+            );
             let _infallible = match directory {
                 Some(_) => write!(
                     page,

@@ -102,7 +102,11 @@ impl Request {
             let text = text.replace('+', " ");
             percent_decode_str(&text).decode_utf8_lossy().into_owned()
         };
-        let form = if self.body.len() > LARGE_BODY { Cow::default() } else { self.text() };
+        let form = if self.body.len() > LARGE_BODY {
+            Cow::default()
+        } else {
+            self.text()
+        };
         let pairs = self.query().split('&').chain(form.split('&'));
         let pairs = pairs.filter_map(|pair| pair.split_once('='));
         let named = pairs.filter(|(key, _)| decode(key) == name);

@@ -133,12 +133,17 @@ impl Response {
         connection.flush()
     }
 
-    #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "there is no runtime")]
+    #[expect(
+        clippy::disallowed_methods,
+        clippy::disallowed_types,
+        reason = "there is no runtime"
+    )]
     fn send_zeros(&self, connection: &mut dyn Write) -> io::Result<()> {
         static ZEROS: [u8; 256 << 10] = [0; _];
         let (began, mut sent) = (std::time::Instant::now(), 0);
         while sent < self.zeros {
-            let length = usize::try_from(self.zeros - sent).map_or(ZEROS.len(), |left| left.min(ZEROS.len()));
+            let length = usize::try_from(self.zeros - sent)
+                .map_or(ZEROS.len(), |left| left.min(ZEROS.len()));
             sent += length as u64;
             std::thread::sleep(time_for(sent, self.rate).saturating_sub(began.elapsed()));
             connection.write_all(&ZEROS[..length])?;
@@ -149,5 +154,7 @@ impl Response {
 
 /// The time that these bytes take at a rate in bytes a second.
 pub(crate) fn time_for(bytes: u64, rate: Option<u64>) -> Duration {
-    rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate))
+    rate.map_or(Duration::ZERO, |rate| {
+        Duration::from_micros(bytes * 1_000_000 / rate)
+    })
 }

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use roadstead_config::{Config, RedirectSettings};
 use roadstead_http_client::ServerUrl;
 use roadstead_objects::ObjectDriver;
-use roadstead_redirects::Redirects;
+use roadstead_redirects::{Download, Redirects};
 use roadstead_storage_driver::{StorePath, UrlMethod};
 use roadstead_util::system_clock;
 
@@ -35,7 +35,12 @@ pub(super) async fn check(
     let Some(Ok(path)) = path.map(|path| format!("/{path}").parse::<StorePath>()) else {
         return skipped("there is no object to read");
     };
-    let url = match within(limit, redirects.url(driver, &path, 0, UrlMethod::Get, None)).await {
+    let download = Download {
+        method: UrlMethod::Get,
+        client: None,
+        reuses_url: false,
+    };
+    let url = match within(limit, redirects.url(driver, &path, 0, download)).await {
         Ok(Some(url)) => url,
         Ok(None) => {
             return warning(

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode, Uri, header};
-use roadstead_content::{FoundBlob, RegistryError};
+use roadstead_content::{Download, FoundBlob, RegistryError};
 use roadstead_http_server::FileBody;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
@@ -104,11 +104,6 @@ async fn send(
         empty(StatusCode::NOT_MODIFIED)
     } else {
         let size = found.size;
-        let url_method = if request.is_head() {
-            UrlMethod::Head
-        } else {
-            UrlMethod::Get
-        };
         let range = match requested_range(request, digest_text, size) {
             ByteRange::Parts(parts) if !found.is_stored() && parts.len() > UPSTREAM_RANGES => {
                 ByteRange::Whole
@@ -125,9 +120,7 @@ async fn send(
 
         if access == BlobAccess::Whole
             && may_redirect(api, request, &found, &range)
-            && let Some(url) = blobs
-                .redirect_url(&found, url_method, request.via.client)
-                .await?
+            && let Some(url) = blobs.redirect_url(&found, download(request)).await?
             && can_follow_redirect(request, &url)
         {
             api.notify_blob_pulled(request, name, digest, size);
@@ -157,6 +150,18 @@ async fn send(
     set_shared(&mut response, header::CACHE_CONTROL, ONE_YEAR);
     set_digest(&mut response, digest);
     Ok(response)
+}
+
+fn download(request: &ApiRequest) -> Download {
+    Download {
+        method: if request.is_head() {
+            UrlMethod::Head
+        } else {
+            UrlMethod::Get
+        },
+        client: request.via.client,
+        reuses_url: is_ollama(request),
+    }
 }
 
 /// A client that reads a blob in ranges asks only once for its first byte.

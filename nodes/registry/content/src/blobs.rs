@@ -3,15 +3,13 @@
 mod held;
 mod mount;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_images::{Missing, RegistryError};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::{
-    FileContent, OpenFile, Optional as _, StoreError, UrlMethod, layout,
-};
+use roadstead_redirects::Download;
+use roadstead_storage_driver::{FileContent, OpenFile, Optional as _, StoreError, layout};
 
 use crate::backend::Backend;
 use crate::backend::gc_guard::{
@@ -292,8 +290,7 @@ impl Blobs {
     pub async fn redirect_url(
         &self,
         FoundBlob { digest, size, .. }: &FoundBlob,
-        fetch: UrlMethod,
-        client: Option<IpAddr>,
+        download: Download,
     ) -> Result<Option<String>, RegistryError> {
         let redirects = &self.backend.redirects;
         let store = &*self.backend.store;
@@ -305,7 +302,7 @@ impl Blobs {
         }
 
         let data = layout::blob_data(digest);
-        Ok(redirects.url(store, &data, *size, fetch, client).await?)
+        Ok(redirects.url(store, &data, *size, download).await?)
     }
 
     /// The size of a blob that exists.

@@ -53,6 +53,7 @@ pub use receive::{ChunkObserver, hash, stage_up_to};
 pub use referrers::{Referrers, ReferrersQuery, RepositorySubjects};
 pub use roadstead_images::RegistryError;
 pub use roadstead_journal::{Cause, LinkChange};
+pub use roadstead_redirects::Download;
 pub use roadstead_repository::{ManifestKey, UnsavedPulls};
 pub use roadstead_verify::DamageRecords;
 pub use roadstead_webhooks::Actor;

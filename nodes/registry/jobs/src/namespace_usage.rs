@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::{Job, Needs, NextRun, Schedule, Turn};
-use roadstead_content::Backend;
+use roadstead_config::Config;
 use roadstead_quotas::UsageCounter;
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::NamespaceMetrics;
 
 /// A count lists every repository, which a bucket charges for. Growth shows over days.
@@ -20,10 +21,14 @@ pub(crate) struct NamespaceUsage {
 
 impl NamespaceUsage {
     /// `None` if the server exports no metrics.
-    pub(crate) fn new(backend: &Backend, metrics: NamespaceMetrics) -> Option<Self> {
-        let debug = backend.config.http.debug.as_ref()?;
+    pub(crate) fn new(
+        store: &Arc<dyn Driver>,
+        config: &Config,
+        metrics: NamespaceMetrics,
+    ) -> Option<Self> {
+        let debug = config.http.debug.as_ref()?;
         debug.metrics_path.is_some().then(|| Self {
-            counter: UsageCounter::new(Arc::clone(&backend.store)),
+            counter: UsageCounter::new(Arc::clone(store)),
             metrics,
         })
     }

@@ -7,13 +7,13 @@ use roadstead_admin::{
     AdminSocket, Handler as _, Job as _, MAILBOX_INTERVAL, Scheduler, serve_mailbox,
 };
 use roadstead_archive::Importer;
-use roadstead_content::{Backend, Content, ManifestKey};
+use roadstead_content::{Content, ManifestKey};
 use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
 use roadstead_retention::{Retention, RetentionJob};
-use roadstead_storage_state::Writes;
+use roadstead_storage_state::{StorageState, Writes};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio::time::timeout;
@@ -133,9 +133,15 @@ impl Jobs {
             backend.collection.begin_alone().await?;
         }
         tasks.spawn_graceful("collections", collector.clone().follow(tasks.stop.clone()));
-        let verification = Verification::load(backend.clone(), metrics.verify()).await;
+        let verification = Verification::load(
+            Arc::clone(&backend.store),
+            Arc::clone(&backend.config),
+            Arc::clone(&backend.health().damage),
+            metrics.verify(),
+        )
+        .await;
         tasks.spawn("damage records", verification.clone().follow_damage());
-        if writes && may_write(backend) {
+        if writes && may_write(&backend.storage) {
             update_storage(&dispatcher).await;
         } else if writes {
             tasks.spawn_graceful(
@@ -190,7 +196,9 @@ impl Jobs {
             "search for missing tags",
             scheduler.clone().run(MissingTagSearch::new(&content)),
         );
-        if let Some(job) = NamespaceUsage::new(backend, metrics.namespaces()) {
+        if let Some(job) =
+            NamespaceUsage::new(&backend.store, &backend.config, metrics.namespaces())
+        {
             tasks.spawn_graceful(NamespaceUsage::NAME, scheduler.clone().run(job));
         }
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
@@ -206,9 +214,9 @@ impl Jobs {
 }
 
 /// A server that starts without a quorum, or without its storage, may write only when it has joined and claimed it.
-fn may_write(backend: &Backend) -> bool {
+fn may_write(storage: &StorageState) -> bool {
     !matches!(
-        backend.storage.writes(),
+        storage.writes(),
         Writes::Unclaimed | Writes::NoLease | Writes::SwitchedOff
     )
 }
@@ -228,7 +236,7 @@ async fn update_storage(dispatcher: &Dispatcher) {
 
 async fn update_storage_after_joining(dispatcher: Dispatcher) {
     let recording = async {
-        while !may_write(dispatcher.backend()) {
+        while !may_write(&dispatcher.backend().storage) {
             tokio::time::sleep(LEASE_POLL_INTERVAL).await;
         }
         update_storage(&dispatcher).await;

@@ -5,15 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_admin::{Job, Needs, NextRun, Schedule, StopReason, Turn};
-use roadstead_content::Backend;
+use roadstead_config::Config;
 use roadstead_journal::Journal;
 use roadstead_repository::mirror_scope;
+use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_util::Worker;
 use roadstead_verify::{
-    ContentCheck, HashProgress, REFRESH_INTERVAL, ScheduledRun, StoreVerifier, VerifyError,
-    VerifyReport,
+    ContentCheck, DamageRecords, HashProgress, REFRESH_INTERVAL, ScheduledRun, StoreVerifier,
+    VerifyError, VerifyReport,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -31,25 +32,37 @@ const LOGGED_IMAGES: usize = 20;
 /// Keeps the records of damaged content up to date.
 #[derive(Debug, Clone)]
 pub(crate) struct Verification {
-    backend: Backend,
+    store: Arc<dyn Driver>,
+    config: Arc<Config>,
+    damage: Arc<DamageRecords>,
     metrics: VerifyMetrics,
 }
 
 impl Verification {
     /// Reads the records. Call it before serving.
-    pub(crate) async fn load(backend: Backend, metrics: VerifyMetrics) -> Self {
-        if let Err(error) = backend.health().damage.refresh().await {
+    pub(crate) async fn load(
+        store: Arc<dyn Driver>,
+        config: Arc<Config>,
+        damage: Arc<DamageRecords>,
+        metrics: VerifyMetrics,
+    ) -> Self {
+        if let Err(error) = damage.refresh().await {
             tracing::warn!(%error, "could not read which content is damaged; trying again");
         }
-        Self { backend, metrics }
+        Self {
+            store,
+            config,
+            damage,
+            metrics,
+        }
     }
 
     /// Follows the damage that other processes record.
     /// A bucket charges for each read, so without requests the records are read only for the metrics.
     pub(crate) async fn follow_damage(self) {
-        let records = &self.backend.health().damage;
+        let records = &self.damage;
         let metrics = &self.metrics;
-        let is_bucket = self.backend.store.kind().is_bucket();
+        let is_bucket = self.store.kind().is_bucket();
         let worker = Worker::new(
             "damage records",
             "could not read which content is damaged; trying again",
@@ -71,7 +84,7 @@ impl Verification {
     }
 
     async fn verify_if_due(&self, stop: &CancellationToken) -> Result<(), VerifyError> {
-        let (store, config, metrics) = (&self.backend.store, &*self.backend.config, &self.metrics);
+        let (store, config, metrics) = (&self.store, &*self.config, &self.metrics);
         let Some(interval) = config.verify.interval else {
             return Ok(());
         };
@@ -80,7 +93,13 @@ impl Verification {
             return Ok(());
         };
         let mirrors = mirror_scope(config);
-        let verifier = StoreVerifier::new(Arc::clone(store), config, mirrors, true, stop.clone());
+        let verifier = StoreVerifier::new(
+            Arc::clone(store),
+            config,
+            mirrors.clone(),
+            true,
+            stop.clone(),
+        );
         // The first call reports the bytes of earlier parts of the run.
         let counted = AtomicU64::new(u64::MAX);
         let count = |progress: &HashProgress| {
@@ -89,7 +108,7 @@ impl Verification {
         };
         let content = config.verify.content.then_some(ContentCheck::Scheduled);
         let mut report = Box::pin(verifier.run(content, &count)).await?;
-        let checking = Journal::verify(store, &self.backend.rules().mirrored, &mut report);
+        let checking = Journal::verify(store, &mirrors, &mut report);
         stop.run_until_cancelled(checking)
             .await
             .ok_or(VerifyError::Interrupted)?;
@@ -115,7 +134,7 @@ impl Job for Verification {
             // It reads all content at a limited rate.
             overdue_after: Duration::MAX,
             stops_itself: true,
-            ..Schedule::every(self.backend.config.verify.interval)
+            ..Schedule::every(self.config.verify.interval)
         }
     }
 

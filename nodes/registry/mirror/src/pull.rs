@@ -118,7 +118,8 @@ impl Mirrors {
         let backend = &content.backend;
         let downloads = Downloads::new(content, "mirrored");
         let shared = Arc::new(SharedByMirrors {
-            former_logins: FormerLogins::open(backend, &downloads.tasks).await,
+            former_logins: FormerLogins::open(&backend.storage, &backend.config, &downloads.tasks)
+                .await,
             short_names: routing::short_names(&backend.store, &backend.config).await,
             assumed_short_names: OnceLock::new(),
             evictor: Evictor::new(content, clock),

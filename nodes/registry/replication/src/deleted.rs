@@ -3,11 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use roadstead_content::Backend;
 use roadstead_journal::{Batch, Journal, PendingAction, changes_in};
 use roadstead_oci::{Name, Reference, Tag};
 use roadstead_repository::{CollectError, ImageNote};
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{Driver, StoreError};
 
 use crate::backlog::AwaitedImage;
 use crate::record::Key;
@@ -23,10 +22,10 @@ pub(crate) struct Deletions {
 }
 
 impl Deletions {
-    pub(crate) fn for_command(backend: &Backend) -> Self {
+    pub(crate) fn for_command(store: &Arc<dyn Driver>, journal: &Arc<Journal>) -> Self {
         Self {
-            records: Records::new(Arc::clone(&backend.store)),
-            journal: Arc::clone(&backend.journal),
+            records: Records::new(Arc::clone(store)),
+            journal: Arc::clone(journal),
         }
     }
 

@@ -183,7 +183,13 @@ async fn save_status(site: Arc<Replication>) {
         // Other nodes answer clients by the saved backlogs, so they must read each change.
         let saved = site.status.saved_backlogs();
         if saved != signalled {
-            signal(&site.content.backend).await;
+            let backend = &site.content.backend;
+            signal(
+                &backend.caches().lookups,
+                &backend.lease,
+                &*backend.metadata,
+            )
+            .await;
             signalled = saved;
         }
 

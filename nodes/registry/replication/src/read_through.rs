@@ -102,7 +102,7 @@ impl ReadThrough {
     /// For a command that reads the storage beside the registry. Reads the peers' files of CA certificates. Blocks.
     pub fn for_command(content: &Arc<Content>) -> Result<Self, InvalidPeer> {
         let peers = Peer::all(&content.backend.config)?;
-        let deletions = Deletions::for_command(&content.backend);
+        let deletions = Deletions::for_command(&content.backend.store, &content.backend.journal);
         Ok(Self::new(peers, Copier::new(content), deletions, None))
     }
 

@@ -63,7 +63,12 @@ impl Replication {
             journal: Arc::clone(&journal),
         };
         let status = Arc::new(StatusBoard::new(&settings, Arc::clone(&backend.store)));
-        let view = StatusView::new(backend, records.clone(), Arc::clone(&status));
+        let view = StatusView::new(
+            &backend.store,
+            &backend.caches().lookups,
+            records.clone(),
+            Arc::clone(&status),
+        );
         Some(Arc::new(Self {
             read_through: ReadThrough::new(peers.clone(), copier.clone(), deletions, Some(view)),
             status,

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use roadstead_cache::Dropped;
-use roadstead_content::Backend;
+use roadstead_cache::{Cache, Dropped};
 use roadstead_journal::ActivityWatch;
-use roadstead_metadata_client::relay_tags;
+use roadstead_metadata_client::{Lease, Metadata, relay_tags};
 use roadstead_oci::{Name, Tag};
 use roadstead_storage_driver::Driver;
 use tokio::sync::Mutex;
@@ -47,10 +46,15 @@ struct LastRead {
 }
 
 impl StatusView {
-    pub(crate) fn new(backend: &Backend, records: Records, board: Arc<StatusBoard>) -> Self {
+    pub(crate) fn new(
+        store: &Arc<dyn Driver>,
+        cache: &Cache,
+        records: Records,
+        board: Arc<StatusBoard>,
+    ) -> Self {
         let signals = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&signals);
-        backend.caches().lookups.listen(move |dropped| {
+        cache.listen(move |dropped| {
             let is_signal = match dropped {
                 Dropped::Tag(_, tag, _) => tag.as_str() == SIGNAL_TAG,
                 Dropped::AnyTag => true,
@@ -62,11 +66,11 @@ impl StatusView {
         });
 
         Self {
-            store: Arc::clone(&backend.store),
+            store: Arc::clone(store),
             records,
             board,
             signals,
-            gets_signals: backend.caches().lookups.has_leases(),
+            gets_signals: cache.has_leases(),
             last: Mutex::default(),
         }
     }
@@ -105,12 +109,12 @@ impl StatusView {
 }
 
 /// Has the other nodes read the status before their next answer.
-pub(crate) async fn signal(backend: &Backend) {
-    if backend.caches().lookups.has_leases()
-        && !backend.lease.is_single_registry()
+pub(crate) async fn signal(cache: &Cache, lease: &Lease, metadata: &dyn Metadata) {
+    if cache.has_leases()
+        && !lease.is_single_registry()
         && let Ok(name) = SIGNAL_REPOSITORY.parse::<Name>()
         && let Ok(tag) = SIGNAL_TAG.parse::<Tag>()
     {
-        relay_tags(&*backend.metadata, &name, &[tag], false).await;
+        relay_tags(metadata, &name, &[tag], false).await;
     }
 }

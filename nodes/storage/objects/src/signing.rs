@@ -112,7 +112,7 @@ impl SigningRight {
             let minutes = lifetime.as_secs() / 60;
             tracing::info!(
                 minutes,
-                "{reason}: this process itself sends the blobs whose URL must last so long"
+                "{reason}: this process sends a blob itself if its client needs the URL for so long"
             );
         }
         unsigned(what, reason.to_owned())

@@ -27,6 +27,15 @@ const SLOW_RATE: u64 = 5_000_000;
 /// The limit of all stores is seven days.
 const LONGEST_LIFETIME: Duration = Duration::from_hours(123);
 
+/// The request that a URL is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Download {
+    pub method: UrlMethod,
+    pub client: Option<IpAddr>,
+    /// The client sends further requests to the URL until it has the whole file. Others need it only to begin.
+    pub reuses_url: bool,
+}
+
 /// Makes the URLs of redirects. By default they are the store's own. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Redirects {
@@ -69,18 +78,23 @@ impl Redirects {
         store: &dyn Driver,
         path: &StorePath,
         size: u64,
-        method: UrlMethod,
-        client: Option<IpAddr>,
+        download: Download,
     ) -> Result<Option<String>, StoreError> {
-        let download = Duration::from_secs(size / SLOW_RATE).min(LONGEST_LIFETIME);
+        let takes = Duration::from_secs(size / SLOW_RATE).min(LONGEST_LIFETIME);
         let url = match &*self.target {
             Target::BaseUrl(base) => Some(format!("{base}/{}", path.relative())),
-            Target::CloudFront(cloudfront) if cloudfront.serves(client) => {
-                cloudfront.url(path, download)
+            Target::CloudFront(cloudfront) if cloudfront.serves(download.client) => {
+                cloudfront.url(path, takes)
             }
             Target::CloudFront(_) | Target::Store => {
-                let lifetime = STORE_URL_LIFETIME.max(download);
-                store.redirect(path, method, lifetime).await?
+                let signed = |lifetime| store.redirect(path, download.method, lifetime);
+                match signed(STORE_URL_LIFETIME.max(takes)).await? {
+                    // Temporary credentials end sooner. The nodes must not get the traffic of all large layers for that.
+                    None if takes > STORE_URL_LIFETIME && !download.reuses_url => {
+                        signed(STORE_URL_LIFETIME).await?
+                    }
+                    url => url,
+                }
             }
         };
         Ok(url.map(|url| self.rewrites.iter().fold(url, url::rewrite)))

@@ -40,10 +40,16 @@ pub(super) fn pulls(bench: &Bench, layer: &Layer, out: &mut impl Write) -> Resul
     };
 
     let bucket = MockBucket::start(DISTANT);
-    let caches = format!("  cache: {{disk: {{dir: cache, maxsize: {}}}}}\n", (3 * layer.size).max(32 << 20));
+    let caches = format!(
+        "  cache: {{disk: {{dir: cache, maxsize: {}}}}}\n",
+        (3 * layer.size).max(32 << 20)
+    );
     let mut setting = on_bucket(bench, &bucket);
     setting.caches = &caches;
-    let login = format!("auth: {{htpasswd: {{realm: bench, path: {}}}}}\n", users(bench)?.display());
+    let login = format!(
+        "auth: {{htpasswd: {{realm: bench, path: {}}}}}\n",
+        users(bench)?.display()
+    );
 
     let mut server = cluster::start(setting, &login)?;
     let node = server.target.clone().with_login();
@@ -64,12 +70,20 @@ pub(super) fn pulls(bench: &Bench, layer: &Layer, out: &mut impl Write) -> Resul
     let took = began.elapsed();
 
     let failures = Vec::from_iter(pulls.into_iter().filter_map(Result::err));
-    let copies = real(bucket.traffic().sent_bytes - sent_before) / real(layer.size) / real_of(NODES);
-    writeln!(out, "fleet: {} of {clients} pulls failed, the last ended after {took:.1?}; {copies:.2} copies read for each node", failures.len())?;
+    let copies =
+        real(bucket.traffic().sent_bytes - sent_before) / real(layer.size) / real_of(NODES);
+    writeln!(
+        out,
+        "fleet: {} of {clients} pulls failed, the last ended after {took:.1?}; {copies:.2} copies read for each node",
+        failures.len()
+    )?;
     ensure!(failures.is_empty(), "{failures:#?}");
 
     let (ours, nginx) = beside_nginx(bench, layer, &node)?;
-    Ok(writeln!(out, "one node, from its disk cache: {ours:.0} MB/s; nginx: {nginx:.0} MB/s")?)
+    Ok(writeln!(
+        out,
+        "one node, from its disk cache: {ours:.0} MB/s; nginx: {nginx:.0} MB/s"
+    )?)
 }
 
 /// The rates of both.
@@ -83,13 +97,18 @@ fn beside_nginx(bench: &Bench, layer: &Layer, node: &Target) -> Result<(f64, f64
 
     let mut times = [Duration::ZERO; 2];
     for _ in 0..ROUNDS {
-        for ((target, path), time) in [(node, &layer.path()), (&nginx.target, &path)].into_iter().zip(&mut times) {
+        for ((target, path), time) in [(node, &layer.path()), (&nginx.target, &path)]
+            .into_iter()
+            .zip(&mut times)
+        {
             let began = Instant::now();
             together(STREAMS, |_| layer.pull(target, path))?;
             *time += began.elapsed();
         }
     }
-    Ok(times.map(|time| layer.rate(time) * real_of(STREAMS * ROUNDS)).into())
+    Ok(times
+        .map(|time| layer.rate(time) * real_of(STREAMS * ROUNDS))
+        .into())
 }
 
 /// One client asks in turn, so the number of open requests tells a gateway nothing.
@@ -104,7 +123,10 @@ pub(super) fn slow_node(bench: &Bench, out: &mut impl Write) -> Result<()> {
         let counter = Arc::clone(&counter);
         move |_client: &TcpStream, bytes: &[u8]| {
             if direction == Direction::ToServer && !bytes.is_empty() {
-                counter.fetch_add(bytes.starts_with(b"GET /v2/_catalog").into(), Ordering::Relaxed);
+                counter.fetch_add(
+                    bytes.starts_with(b"GET /v2/_catalog").into(),
+                    Ordering::Relaxed,
+                );
                 pause(LATE_BY);
             }
             Ok(())
@@ -128,5 +150,8 @@ pub(super) fn slow_node(bench: &Bench, out: &mut impl Write) -> Result<()> {
         requests += 1;
     }
     let slow_ones = at_slow_node.load(Ordering::Relaxed);
-    Ok(writeln!(out, "slow node: {slow_ones} of {requests} requests")?)
+    Ok(writeln!(
+        out,
+        "slow node: {slow_ones} of {requests} requests"
+    )?)
 }

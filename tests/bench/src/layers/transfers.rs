@@ -16,8 +16,16 @@ use crate::process::Process;
 use crate::server::{Server, ServerKind, answers, home, local};
 use crate::{cluster, machine};
 
-pub(super) fn link(bench: &Bench, layer: &Layer, programs: &[ServerKind], out: &mut impl Write) -> Result<()> {
-    let is_measured = |kind: &&ServerKind| matches!(kind.role(), ServerKind::Roadstead | ServerKind::Cluster) || kind.bucket_peer().is_some();
+pub(super) fn link(
+    bench: &Bench,
+    layer: &Layer,
+    programs: &[ServerKind],
+    out: &mut impl Write,
+) -> Result<()> {
+    let is_measured = |kind: &&ServerKind| {
+        matches!(kind.role(), ServerKind::Roadstead | ServerKind::Cluster)
+            || kind.bucket_peer().is_some()
+    };
     for kind in programs.iter().filter(is_measured) {
         unlimited(bench, layer, kind, out)?;
         let figures = transfer(bench, layer, kind, DISTANT)?;
@@ -26,12 +34,22 @@ pub(super) fn link(bench: &Bench, layer: &Layer, programs: &[ServerKind], out: &
     Ok(())
 }
 
-pub(super) fn unlimited(bench: &Bench, layer: &Layer, kind: &ServerKind, out: &mut impl Write) -> Result<()> {
+pub(super) fn unlimited(
+    bench: &Bench,
+    layer: &Layer,
+    kind: &ServerKind,
+    out: &mut impl Write,
+) -> Result<()> {
     let figures = transfer(bench, layer, kind, BucketOptions::default())?;
     Ok(writeln!(out, "{}, no limits: {figures}", kind.name())?)
 }
 
-fn transfer(bench: &Bench, layer: &Layer, kind: &ServerKind, options: BucketOptions) -> Result<String> {
+fn transfer(
+    bench: &Bench,
+    layer: &Layer,
+    kind: &ServerKind,
+    options: BucketOptions,
+) -> Result<String> {
     let bucket = MockBucket::start(options);
     let server = start(bench, kind, &bucket).with_context(|| kind.name().to_owned())?;
 

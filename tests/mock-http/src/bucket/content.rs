@@ -58,7 +58,10 @@ impl Content {
     pub(super) fn slice(&self, range: Option<&str>) -> Self {
         let range = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
         let (first, last) = range.unwrap_or_default();
-        let end = last.parse().map_or(u64::MAX, |last: u64| last + 1).min(self.length());
+        let end = last
+            .parse()
+            .map_or(u64::MAX, |last: u64| last + 1)
+            .min(self.length());
         let start = first.parse().unwrap_or(0).min(end);
 
         match self {
@@ -70,7 +73,9 @@ impl Content {
 
 /// Compares whole slices, which is quick also without optimization.
 fn is_zero(bytes: &[u8]) -> bool {
-    bytes.chunks(4096).all(|chunk| *chunk == [0; 4096][..chunk.len()])
+    bytes
+        .chunks(4096)
+        .all(|chunk| *chunk == [0; 4096][..chunk.len()])
 }
 
 fn index(offset: u64) -> usize {

@@ -38,7 +38,10 @@ impl Objects {
                 let content = upload.joined(&request.text())?;
                 self.uploads.remove(&id);
                 let etag = self.put(key, content);
-                Ok(xml("CompleteMultipartUploadResult", &format!("<ETag>{etag}</ETag>")))
+                Ok(xml(
+                    "CompleteMultipartUploadResult",
+                    &format!("<ETag>{etag}</ETag>"),
+                ))
             }
             "DELETE" => {
                 self.uploads.remove(&id);
@@ -57,21 +60,32 @@ impl Objects {
             parts: BTreeMap::new(),
         };
         self.uploads.insert(id.clone(), upload);
-        xml("InitiateMultipartUploadResult", &format!("<Key>{key}</Key><UploadId>{id}</UploadId>"))
+        xml(
+            "InitiateMultipartUploadResult",
+            &format!("<Key>{key}</Key><UploadId>{id}</UploadId>"),
+        )
     }
 
     fn list_uploads(&self, prefix: &str) -> Response {
-        let uploads = self.uploads.iter().filter(|(_, upload)| upload.key.starts_with(prefix));
+        let uploads = self
+            .uploads
+            .iter()
+            .filter(|(_, upload)| upload.key.starts_with(prefix));
         let entries = uploads.map(|(id, Upload { key, began, .. })| {
             let began = rfc3339(*began);
             format!("<Upload><Key>{key}</Key><UploadId>{id}</UploadId><Initiated>{began}</Initiated></Upload>")
         });
         let entries = Vec::from_iter(entries).concat();
-        xml("ListMultipartUploadsResult", &(entries + "<IsTruncated>false</IsTruncated>"))
+        xml(
+            "ListMultipartUploadsResult",
+            &(entries + "<IsTruncated>false</IsTruncated>"),
+        )
     }
 
     fn add_part(&mut self, id: &str, request: &Request, body: Content) -> Answer {
-        let number = request.field("partNumber").and_then(|number| number.parse().ok());
+        let number = request
+            .field("partNumber")
+            .and_then(|number| number.parse().ok());
         let number = number.filter(|number| (1..=MOST_PARTS).contains(number));
         let number = number.ok_or_else(|| error(400, "InvalidArgument"))?;
 
@@ -98,7 +112,10 @@ impl Objects {
     fn copied_part(&self, source: &str, request: &Request) -> Result<Content, Box<Response>> {
         let source = self.by_key.get(&key_of(source));
         let source = source.ok_or_else(|| error(404, "NoSuchKey"))?;
-        if request.header("x-amz-copy-source-if-match").is_some_and(|etag| etag != source.etag) {
+        if request
+            .header("x-amz-copy-source-if-match")
+            .is_some_and(|etag| etag != source.etag)
+        {
             return Err(error(412, "PreconditionFailed").into());
         }
 
@@ -117,26 +134,38 @@ impl Upload {
         let mut parts = Vec::new();
         let mut previous = 0;
         for named in completion.split("<Part>").skip(1) {
-            let number = named.split_once("<PartNumber>").and_then(|(_, rest)| rest.split('<').next()?.parse().ok());
+            let number = named
+                .split_once("<PartNumber>")
+                .and_then(|(_, rest)| rest.split('<').next()?.parse().ok());
             let number = number.filter(|number| *number > previous);
             previous = number.ok_or_else(|| error(400, "InvalidPartOrder"))?;
 
-            let part = self.parts.get(&previous).filter(|(etag, _)| named.contains(etag.trim_matches('"')));
+            let part = self
+                .parts
+                .get(&previous)
+                .filter(|(etag, _)| named.contains(etag.trim_matches('"')));
             parts.push(&part.ok_or_else(|| error(400, "InvalidPart"))?.1);
         }
 
-        let (last, others) = parts.split_last().ok_or_else(|| error(400, "MalformedXML"))?;
+        let (last, others) = parts
+            .split_last()
+            .ok_or_else(|| error(400, "MalformedXML"))?;
         if others.iter().any(|part| part.length() < SMALLEST_PART) {
             return Err(error(400, "EntityTooSmall").into());
         }
-        if others.iter().any(|part| part.length() != parts[0].length() || part.length() < last.length()) {
+        if others
+            .iter()
+            .any(|part| part.length() != parts[0].length() || part.length() < last.length())
+        {
             return Err(error(400, "InvalidPart").into());
         }
         Ok(Content::joined(&parts))
     }
 
     fn list_parts(&self, request: &Request) -> Response {
-        let after = request.field("part-number-marker").and_then(|marker| marker.parse().ok());
+        let after = request
+            .field("part-number-marker")
+            .and_then(|marker| marker.parse().ok());
         let mut parts = self.parts.range(after.unwrap_or(0_u32) + 1..);
 
         let mut last = 0;
@@ -148,7 +177,9 @@ impl Upload {
         let entries = Vec::from_iter(entries).concat();
 
         let has_more = parts.next().is_some();
-        let end = format!("<NextPartNumberMarker>{last}</NextPartNumberMarker><IsTruncated>{has_more}</IsTruncated>");
+        let end = format!(
+            "<NextPartNumberMarker>{last}</NextPartNumberMarker><IsTruncated>{has_more}</IsTruncated>"
+        );
         xml("ListPartsResult", &(entries + &end))
     }
 }

@@ -89,7 +89,11 @@ impl Coordinator {
         };
 
         Self {
-            report: CollectReport::new(collector.metrics.clone(), &collector.backend),
+            report: CollectReport::new(
+                collector.metrics.clone(),
+                collector.backend.notifier(),
+                &collector.backend.health().problems,
+            ),
             collector,
             store,
             settings,

@@ -137,7 +137,9 @@ impl Repository<'_> {
 
         let mut pushes = EndedPushes::default();
         if let Some(first) = open.iter().map(|link| link.used).min() {
-            match EndedPushes::read(backend, name, first.minus(pause)).await {
+            match EndedPushes::read(&*backend.store, &backend.journal, name, first.minus(pause))
+                .await
+            {
                 Ok(read) => pushes = read,
                 Err(error) => {
                     tracing::warn!(%error, repository = %name, "garbage collection: could not read the history; recent content stays");

@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
-use roadstead_content::Backend;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry, HeldManifests};
@@ -61,11 +60,15 @@ fn line_of(unneeded: &UnneededObject) -> CollectEvent {
 }
 
 impl CollectReport {
-    pub(super) fn new(metrics: CollectionMetrics, backend: &Backend) -> Self {
+    pub(super) fn new(
+        metrics: CollectionMetrics,
+        notifier: Option<&Notifier>,
+        problems: &Problems,
+    ) -> Self {
         Self {
             metrics,
-            notifier: backend.notifier().cloned(),
-            problems: backend.health().problems.clone(),
+            notifier: notifier.cloned(),
+            problems: problems.clone(),
             condemned: 0,
             removed: 0,
             freed: 0,

@@ -6,13 +6,15 @@
 //!
 //! A claim without a node names the upload session of a failed download, for the next attempt.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_content::{Backend, RegistryError, UploadSession};
+use roadstead_content::{CollectionTracker, RegistryError, UploadSession};
+use roadstead_metadata_client::{Lease, Metadata};
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::layout::own::MIRROR_CLAIMS;
-use roadstead_storage_driver::{Expected, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Expected, Put, StoreError, StorePath};
 use roadstead_util::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -34,7 +36,10 @@ const NO_NODE: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(super) struct FetchClaims {
-    pub(super) backend: Backend,
+    pub(super) store: Arc<dyn Driver>,
+    pub(super) lease: Lease,
+    pub(super) metadata: Arc<dyn Metadata>,
+    pub(super) collection: CollectionTracker,
 }
 
 /// The upload session of a blob that a node downloads.
@@ -78,7 +83,7 @@ pub(super) struct FetchClaim {
 impl FetchClaims {
     /// Whether other nodes may ask the mirrored registry.
     pub(super) fn are_needed(&self) -> bool {
-        !self.backend.lease.is_single_registry()
+        !self.lease.is_single_registry()
     }
 
     /// Does work for which one node is enough. `find` looks for the result of another node.
@@ -125,12 +130,12 @@ impl FetchClaims {
         key: &str,
         mut upload: Option<ClaimedUpload>,
     ) -> Result<FetchClaim, RegistryError> {
-        let store = &self.backend.store;
+        let store = &self.store;
         let path = path(key)?;
         for _ in 0..ATTEMPTS {
-            let epoch = self.backend.lease.epoch();
+            let epoch = self.lease.epoch();
             let epoch = epoch.ok_or(RegistryError::Busy("this node has no lease"))?;
-            let epoch = self.backend.collection.store_epoch(epoch);
+            let epoch = self.collection.store_epoch(epoch);
             let claim = FetchClaim::new(&path, epoch, upload.as_ref());
             let (path, content) = (path.clone(), claim.content.clone());
             if store.put_new(Put { path, content }).await? {
@@ -159,14 +164,14 @@ impl FetchClaims {
 
     /// Whether another node still has its claim.
     pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
-        let found = self.backend.store.get_optional(&claim.path, LIMIT).await?;
+        let found = self.store.get_optional(&claim.path, LIMIT).await?;
         Ok(found.as_ref() == Some(&claim.content) && self.is_live(claim).await?)
     }
 
     /// Gives a claim up. After a failure, other nodes wait until this one loses its lease.
     pub(super) async fn release(&self, claim: &FetchClaim) {
         let expected = Expected::Content(&claim.content);
-        let removed = self.backend.store.remove_if(&claim.path, expected).await;
+        let removed = self.store.remove_if(&claim.path, expected).await;
         if let Err(error) = removed {
             tracing::warn!(%error, "could not release the claim of a request to a mirrored registry");
         }
@@ -175,19 +180,19 @@ impl FetchClaims {
     /// Leaves an upload to the next download: in a cluster, to the node that takes the claim.
     pub(super) async fn leave(&self, key: &str, upload: &ClaimedUpload) -> Result<(), StoreError> {
         let FetchClaim { path, content, .. } = FetchClaim::new(&path(key)?, NO_NODE, Some(upload));
-        self.backend.store.put(vec![Put { path, content }]).await
+        self.store.put(vec![Put { path, content }]).await
     }
 
     /// The claim of any node, or the one that an earlier download has left.
     pub(super) async fn find(&self, key: &str) -> Result<Option<FetchClaim>, StoreError> {
         let path = path(key)?;
-        let found = self.backend.store.get_optional(&path, LIMIT).await?;
+        let found = self.store.get_optional(&path, LIMIT).await?;
         Ok(found.and_then(|found| FetchClaim::parse(&path, found)))
     }
 
     async fn is_live(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
-        let nodes = self.backend.metadata.cluster_view().await?.nodes;
-        let collection = &self.backend.collection;
+        let nodes = self.metadata.cluster_view().await?.nodes;
+        let collection = &self.collection;
         let mut epochs = nodes
             .values()
             .map(|node| collection.store_epoch(node.epoch));

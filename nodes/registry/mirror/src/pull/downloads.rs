@@ -91,7 +91,10 @@ impl Downloads {
             unstored: Mutex::default(),
             paused_until: Mutex::default(),
             claims: FetchClaims {
-                backend: backend.clone(),
+                store: Arc::clone(&backend.store),
+                lease: backend.lease.clone(),
+                metadata: Arc::clone(&backend.metadata),
+                collection: backend.collection.clone(),
             },
         })
     }

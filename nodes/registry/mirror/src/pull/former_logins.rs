@@ -6,11 +6,11 @@ use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use roadstead_config::{AnonymousPulls, MirrorCredentials, MirrorSettings};
-use roadstead_content::Backend;
+use roadstead_config::{AnonymousPulls, Config, MirrorCredentials, MirrorSettings};
 use roadstead_oci::Name;
 use roadstead_storage_driver::layout::own::{MIRROR_FETCHED, MIRROR_LOGINS, MIRROR_PUBLIC};
 use roadstead_storage_driver::{StoreError, StorePath};
+use roadstead_storage_state::StorageState;
 use roadstead_util::Supervisor;
 
 use super::Mirrors;
@@ -24,7 +24,8 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// What the store says about the logins of earlier configurations.
 #[derive(Debug, Clone)]
 pub(super) struct FormerLogins {
-    backend: Backend,
+    storage: StorageState,
+    config: Arc<Config>,
     found: Arc<OnceLock<RecordedLogins>>,
     /// Those of an earlier process, which count until the store answers.
     assumed: OnceLock<RecordedLogins>,
@@ -40,16 +41,21 @@ struct RecordedLogins {
 
 impl FormerLogins {
     /// Reads and updates the files. If the store does not allow that now, it is done later.
-    pub(super) async fn open(backend: &Backend, tasks: &Supervisor) -> Self {
+    pub(super) async fn open(
+        storage: &StorageState,
+        config: &Arc<Config>,
+        tasks: &Supervisor,
+    ) -> Self {
         let this = Self {
-            backend: backend.clone(),
+            storage: storage.clone(),
+            config: Arc::clone(config),
             found: Arc::default(),
             assumed: OnceLock::new(),
         };
-        if backend.store.health().is_failing() || !Box::pin(this.update()).await {
+        if storage.store.health().is_failing() || !Box::pin(this.update()).await {
             let later = this.clone();
             tasks.spawn("former logins", async move {
-                later.backend.store.health().until_working().await;
+                later.storage.store.health().until_working().await;
                 while !Box::pin(later.update()).await {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -62,7 +68,7 @@ impl FormerLogins {
     pub(super) fn had_login(&self, mirror: &MirrorSettings) -> bool {
         self.known()
             .is_some_and(|known| known.prefixes.contains(prefix(mirror)))
-            || self.found.get().is_none() && !self.backend.store.health().is_failing()
+            || self.found.get().is_none() && !self.storage.store.health().is_failing()
     }
 
     /// Whether a removed mirror with a login has fetched private content into this repository, or into any.
@@ -78,7 +84,7 @@ impl FormerLogins {
     }
 
     fn mirrors(&self) -> impl Iterator<Item = &MirrorSettings> {
-        let config = &self.backend.config;
+        let config = &self.config;
         config.proxy.iter().chain(&config.mirrors)
     }
 
@@ -98,14 +104,14 @@ impl FormerLogins {
             let read = self.read().await?;
             self.found.get_or_init(|| read)
         };
-        let store = &self.backend.store;
+        let store = &self.storage.store;
         for mirror in self.mirrors() {
             let is_recorded = recorded.prefixes.contains(prefix(mirror));
             let is_wanted = recorded.wants(mirror);
             if is_wanted == is_recorded {
                 continue;
             }
-            if self.backend.is_read_only() {
+            if self.storage.is_read_only() {
                 return Ok(false);
             }
             let path = below(&MIRROR_LOGINS, prefix(mirror))?.join(FILE)?;
@@ -153,7 +159,7 @@ impl FormerLogins {
     /// The prefix and the names below it that have records in this directory.
     async fn names(&self, root: &StorePath, prefix: &str) -> Result<HashSet<String>, StoreError> {
         let (mut found, mut unread) = (HashSet::new(), vec![prefix.to_owned()]);
-        let store = &self.backend.store;
+        let store = &self.storage.store;
         while let Some(name) = unread.pop() {
             let directory = below(root, &name)?;
             for entry in store.list_or_empty(&directory).await? {

@@ -98,3 +98,70 @@ impl PartSlot {
             });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ObjectKeys, SentPart};
+
+    const PROFILE: ServiceProfile = ServiceProfile {
+        name: "test",
+        signing_role: "",
+        part_size: 10 << 20,
+        most_parts: 10_000,
+        needs_parts_in_order: false,
+        most_sources: 10_000,
+        has_strict_conditions: true,
+        reports_missing_deletes: true,
+        versions_are_checksums: false,
+        largest_conditional_copy: 0,
+    };
+
+    /// Sends parts that each take this time, and returns the most that were in flight.
+    async fn upload(bucket: &Bucket, parts: u32, each: Duration) -> usize {
+        let (window, mut tasks) = (PartWindow::new(&bucket.profile), PartTasks::default());
+        let mut most = 0;
+        for index in 0..parts {
+            let mut reserved = BUFFERS.for_content();
+            reserved.charge(PROFILE.part_size);
+            let slot = window
+                .slot(&mut tasks, bucket, &mut reserved)
+                .await
+                .unwrap();
+
+            let send = async move {
+                tokio::time::sleep(each).await;
+                slot.end();
+                Ok(SentPart { index, tag: None })
+            };
+            tasks.spawn(usize::MAX, send).await.unwrap();
+            most = most.max(tasks.in_flight().unwrap());
+        }
+        tasks.finish().await.unwrap();
+        most
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_quick_parts_widen_the_window_and_uploads_share_the_memory() {
+        let bucket = Bucket::new(PROFILE, ObjectKeys::new(""));
+        let quick = Duration::from_millis(200);
+        assert_eq!(upload(&bucket, 100, quick).await, 14);
+        assert_eq!(upload(&bucket, 100, 2 * QUICK).await, 2);
+
+        let later = async {
+            tokio::time::sleep(10 * quick).await;
+            upload(&bucket, 100, quick).await
+        };
+        let (_, of_later) = tokio::join!(upload(&bucket, 1000, quick), later);
+        assert!((6..=10).contains(&of_later), "{of_later}");
+
+        let in_order = ServiceProfile {
+            needs_parts_in_order: true,
+            ..PROFILE
+        };
+        assert_eq!(
+            upload(&Bucket::new(in_order, ObjectKeys::new("")), 100, quick).await,
+            1
+        );
+    }
+}

@@ -3,6 +3,7 @@
 
 mod cases;
 mod faults;
+mod large;
 mod late;
 mod names;
 mod profiles;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, HashMap};
 
 use futures::FutureExt as _;
-use roadstead_content::Backend;
+use roadstead_journal::Journal;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, References};
 use roadstead_repository::CollectError;
 use roadstead_repository::manifests::READ_LIMIT;
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 
 #[derive(Debug, Default)]
@@ -23,14 +23,15 @@ pub(super) struct EndedPushes {
 
 impl EndedPushes {
     pub(super) async fn read(
-        backend: &Backend,
+        store: &dyn Driver,
+        journal: &Journal,
         name: &Name,
         since: Timestamp,
     ) -> Result<Self, CollectError> {
         let mut pushed = Vec::new();
         let mut removed = Vec::new();
         let mut untagged = Vec::new();
-        for entry in backend.journal.read(name, None).await?.entries {
+        for entry in journal.read(name, None).await?.entries {
             match entry.reference {
                 _ if entry.at < since => {}
                 Reference::Digest(digest) if entry.new.is_some() => {
@@ -48,7 +49,7 @@ impl EndedPushes {
         if !untagged.is_empty() {
             named.extend(untagged.iter().chain(&removed).map(|(_, digest)| digest));
         }
-        let manifests = &StoredManifests::read_ahead(backend, named).await?;
+        let manifests = &StoredManifests::read_ahead(store, named).await?;
 
         let mut pushes = Self::with_parts(manifests, pushed).await?;
         if untagged.is_empty() {
@@ -77,7 +78,7 @@ impl EndedPushes {
         }
 
         // `history forget` ends only the wait for an index. The push has not ended: it stays open while it makes progress.
-        let notes = Box::pin(backend.journal.notes(name)).await?;
+        let notes = Box::pin(journal.notes(name)).await?;
         for note in notes.iter().filter(|note| note.kind.ends_undo()) {
             let last_push = pushes.untagged.get(&note.digest);
             if last_push.is_some_and(|at| *at < note.noted) {
@@ -137,37 +138,35 @@ impl EndedPushes {
 
 /// Reads manifests; those that the journal names, side by side.
 struct StoredManifests<'a> {
-    backend: &'a Backend,
+    store: &'a dyn Driver,
     known: HashMap<Digest, Option<References>>,
 }
 
 impl<'a> StoredManifests<'a> {
     async fn read_ahead(
-        backend: &'a Backend,
+        store: &'a dyn Driver,
         digests: BTreeSet<&Digest>,
     ) -> Result<Self, StoreError> {
-        let reads = digests
-            .iter()
-            .map(|digest| read_references(backend, digest));
+        let reads = digests.iter().map(|digest| read_references(store, digest));
         let read = run_side_by_side(ITEMS_AT_ONCE, reads).boxed().await?;
         let known = digests.into_iter().cloned().zip(read).collect();
-        Ok(Self { backend, known })
+        Ok(Self { store, known })
     }
 
     async fn references(&self, digest: &Digest) -> Result<Option<References>, StoreError> {
         match self.known.get(digest) {
             Some(known) => Ok(known.clone()),
-            None => read_references(self.backend, digest).await,
+            None => read_references(self.store, digest).await,
         }
     }
 }
 
 /// `None` if the bytes of the manifest are gone.
 async fn read_references(
-    backend: &Backend,
+    store: &dyn Driver,
     digest: &Digest,
 ) -> Result<Option<References>, StoreError> {
     let path = layout::blob_data(digest);
-    let bytes = backend.store.get_lenient(&path, READ_LIMIT).await?;
+    let bytes = store.get_lenient(&path, READ_LIMIT).await?;
     Ok(bytes.map(|bytes| References::of(&bytes)))
 }
