@@ -13,6 +13,9 @@ use crate::{
 /// Retries before staged objects count as lost, where each write gives an object a new version.
 const RETRIES: usize = 2;
 
+/// A blob up to this size is read and hashed whenever a push finds it in the store.
+const READ_IN_SECONDS: u64 = 1 << 30;
+
 /// Publishes under `key`, one request at a time.
 ///
 /// A staged object is written again between its lookup and the copy if a write that had timed out arrives after its retry.
@@ -228,6 +231,7 @@ impl Publication<'_> {
     async fn is_of_earlier_attempt(&self, target: &ObjectInfo) -> bool {
         let keys = &self.service.bucket().keys;
         if self.attempt == PublishAttempt::Again
+            && self.size() > READ_IN_SECONDS
             && let Some(key) = self
                 .segments
                 .last()

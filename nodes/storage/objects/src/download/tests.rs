@@ -90,7 +90,8 @@ async fn read(
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_client_gets_as_many_connections_as_memory_allows() {
-    for (early_parts, connections) in [(40, 32), (10, 8), (0, 1)] {
+    // Without early parts, only the end of a paced part overlaps with the next one.
+    for (early_parts, connections) in [(40, 32), (10, 8), (0, 2)] {
         let memory = pool(early_parts);
         let result = read(SlowObject::default(), memory, Duration::ZERO).await;
         assert_eq!(result, (SIZE, false, connections));

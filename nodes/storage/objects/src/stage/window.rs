@@ -117,11 +117,15 @@ mod tests {
         largest_conditional_copy: 0,
     };
 
+    /// The time in which the client sends a part.
+    const ARRIVES_IN: Duration = Duration::from_millis(10);
+
     /// Sends parts that each take this time, and returns the most that were in flight.
     async fn upload(bucket: &Bucket, parts: u32, each: Duration) -> usize {
         let (window, mut tasks) = (PartWindow::new(&bucket.profile), PartTasks::default());
         let mut most = 0;
         for index in 0..parts {
+            tokio::time::sleep(ARRIVES_IN).await;
             let mut reserved = BUFFERS.for_content();
             reserved.charge(PROFILE.part_size);
             let slot = window
