@@ -4,18 +4,22 @@ mod access;
 pub(crate) mod administration;
 mod answers;
 mod browser;
+mod buttons;
 mod cluster;
 mod content;
 mod deletion;
 mod first_hour;
+mod free_space;
 mod history;
 mod images;
+mod later_undo;
 mod logout;
 mod oidc;
 mod problems;
 mod providers;
 mod proxies;
 mod reload;
+mod repeated_forms;
 mod search;
 mod space;
 mod tokens;
@@ -106,11 +110,12 @@ impl Visitor {
         call.header("cookie", &self.cookie).send()
     }
 
-    /// Sends a form with the token of the page that has it.
+    /// Sends a form with the token and the id of the page that has it.
     #[track_caller]
     pub(crate) fn submit(&self, page: &Answer, path: &str, fields: &[(&str, &str)]) -> Answer {
         let token = token_in(page);
-        let fields: Vec<(&str, &str)> = [("token", token.as_str())]
+        let id = between(page, "name=\"form\" value=\"", '"');
+        let fields: Vec<(&str, &str)> = [("token", token.as_str()), ("form", id.as_str())]
             .into_iter()
             .chain(fields.iter().copied())
             .collect();

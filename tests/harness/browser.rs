@@ -106,6 +106,14 @@ impl Browser {
         self.wait_for_page();
     }
 
+    /// Evaluates an expression that leads to another page.
+    #[track_caller]
+    pub fn leave_by(&mut self, expression: &str) {
+        self.evaluate(LEAVE);
+        self.evaluate(expression);
+        self.wait_for_page();
+    }
+
     #[track_caller]
     pub fn click(&mut self, selector: &str) {
         let selector = Value::from(selector);

@@ -80,7 +80,7 @@ const ONLY_IN: &str = "
     hyper-rustls: http-client
     instant-acme: acme
     rcgen: acme metadata-client
-    aws-lc-rs: acme auth metadata-client redirects
+    aws-lc-rs: acme auth metadata-client redirects web
     aws-lc-sys: oci redirects
     aws-sdk-s3: s3
     aws-config: s3

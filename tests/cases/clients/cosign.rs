@@ -229,15 +229,20 @@ fn signatures_are_verified_after_each_switch_to_the_reference_and_back() {
 const REPORT: &str =
     r#"{"SchemaVersion": 2, "Results": [{"Vulnerabilities": [{"Severity": "CRITICAL"}]}]}"#;
 
+#[track_caller]
+pub(super) fn download(here: &Workstation, url: &str) -> String {
+    let curl = ["-sf", "--cacert", "certificate.pem", "-uann:secret", url];
+    let curl = here.run("curl".as_ref(), &curl);
+    curl.arg("--noproxy").arg("127.0.0.1").ok().text()
+}
+
 /// Waits for a view of `team/app` with all these texts.
 #[track_caller]
 fn shows(here: &Workstation, registry: &Registry, view: &str, texts: &[&str]) -> String {
     let url = format!("https://{}/ui/team/app{view}", registry.addr());
-    let curl = ["-sf", "--cacert", "certificate.pem", "-uann:secret", &url];
     let what = format!("{url} shows {texts:?}");
     wait_for(&what, Duration::from_mins(1), || {
-        let page = here.run("curl".as_ref(), &curl);
-        let page = page.arg("--noproxy").arg("127.0.0.1").ok().text();
+        let page = download(here, &url);
         texts.iter().all(|it| page.contains(it)).then_some(page)
     })
 }
@@ -265,6 +270,17 @@ fn the_web_ui_tells_signatures_from_attestations_and_counts_a_report() {
         }
         let attested = shows(&tag, &["1 critical", "SBOM (SPDX)", "report (Trivy)"]);
         assert!(!attested.contains(">signed<"), "{attested}");
+
+        let link = attested
+            .split('"')
+            .find(|text| text.ends_with("part=predicate"));
+        let link = link
+            .expect("a link")
+            .replace("&amp;", "&")
+            .replace("&#38;", "&");
+        let sbom = download(here, &format!("https://{}{link}", registry.addr()));
+        assert_eq!(sbom.replace(' ', ""), r#"{"spdxVersion":"SPDX-2.3"}"#);
+
         signer.sign(&["sign"], format, &image);
         shows(&tag, &[">signed<", "Signature (cosign)"]);
         shows(

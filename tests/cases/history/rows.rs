@@ -60,7 +60,7 @@ fn an_action_on_a_signed_image_is_one_row_and_a_repository_returns_at_once() {
         .expect_status(303);
     app.assert_serves("v1", &index);
     assert_eq!((app.tags().len(), buttons(&registry)), (3, 0));
-    assert!(!visitor.get(PAGE).text().contains("Restore all"));
+    assert!(!visitor.get(PAGE).text().contains(">Undo<"));
     assert_eq!(
         printed(&registry, "history app")
             .matches("restored")

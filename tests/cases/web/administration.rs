@@ -96,8 +96,8 @@ fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
     repository.push("old", &image);
     repository.push("v1", &image);
     let visitor = Visitor::anonymous(other.client());
-    let page = visitor.get(RETENTION).expect_status(200);
-    let submit = |field, value| visitor.submit(&page, RETENTION, &[(field, value)]);
+    let page = || visitor.get(RETENTION).expect_status(200);
+    let submit = |field, value| visitor.submit(&page(), RETENTION, &[(field, value)]);
     let removed = "retention: removed tags";
     submit("sure", "1").expect_status(200);
     wait_until("a node removes the tag", DEADLINE, || {
@@ -111,7 +111,7 @@ fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
     submit("restore", "shop/api:old").expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
     assert_audit_names_the_client(|| other.log(), "audit=restore");
-    submit("restore", "shop/api:none").expect_status(405);
+    submit("restore", "shop/api:none").expect_status(409);
 
     // The collection waits for an hour with this blob.
     let unused = Image::new(3).build();

@@ -79,6 +79,8 @@ fn each_page_fits_a_phone_with_long_names_and_tags() {
         "-/status",
         "-/replication",
         "-/manual/configuration.md",
+        &format!("-/manual/index.md?find={tag}"),
+        &format!("{name}@{}", Image::new(2).build().root().digest),
     ] {
         browser.open(&url(path));
         assert_fits(&mut browser);
@@ -103,7 +105,21 @@ fn each_page_fits_a_phone_with_long_names_and_tags() {
     click_through(&name, &["button[value=repository]"]);
     click_through(&image, &["button[value=images]"]);
     click_through(&image, &["button[value=tags]", "button.danger"]);
+    click_through(&history, &[]);
+    click_through("-/usage", &["button[name=forget]", "button.danger"]);
+    click_through(&name, &["button[value=repository]", "button.danger"]);
+    click_through("-/deleted", &[]);
     click_through("-/usage", &["main form button"]);
+
+    browser.open(&url("-/manual/index.md?find=give+up+UNDO"));
+    browser.follow("article a[href='web-ui.md']");
+    let title = browser.evaluate("document.title");
+    assert!(
+        title
+            .as_str()
+            .is_some_and(|title| title.starts_with("Web UI ")),
+        "{title}"
+    );
 }
 
 #[test]

@@ -221,11 +221,12 @@ fn undo_restores_exactly_its_deletion() {
         if what == "repository" {
             repository.push("v2", &image(2));
         }
-        let (from, to) = (field(&answer, "from"), field(&answer, "to"));
-        let undo = [("name", "shop/api"), ("from", &from), ("to", &to)];
-        visitor
-            .submit(&answer, "/ui/-/restore", &undo)
-            .expect_status(303);
+        let restored = visitor.press(&answer, ">Undo");
+        if what == "repository" {
+            assert_in_order(&restored.expect_status(200), &[">v2<", "pushed again"]);
+        } else {
+            restored.expect_status(303);
+        }
         assert_eq!(repository.tags(), ["v1", "v2"]);
         repository.assert_serves("v1", &one);
     }

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod deletion;
+mod state;
 mod view;
 
 use std::time::Duration;

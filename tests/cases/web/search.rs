@@ -36,6 +36,13 @@ fn references_tags_and_digests_are_found() {
             &["team/app:v1"],
         ),
         ("docker pull registry/team/app:v1", &["team/app:v1"]),
+        (
+            &format!("docker pull --platform linux/arm64 {host}/team/app:v1"),
+            &["team/app:v1"],
+        ),
+        ("tools team", &["team/app-tools"]),
+        ("web app", &[]),
+        (one.config().digest.as_str(), &["team/app:v1"]),
         ("registry/web", &["web"]),
         ("registry/team/app:v9", &["team/app"]),
         ("registry/team/other:v1", &[]),

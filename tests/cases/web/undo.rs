@@ -80,10 +80,7 @@ impl Site {
 
     /// Presses Undo at the second node.
     fn undo(&self, deleted: &Answer) -> Answer {
-        let from = between(deleted, "name=\"from\" value=\"", '"');
-        let to = between(deleted, "name=\"to\" value=\"", '"');
-        let fields = [("name", "app"), ("from", &from), ("to", &to)];
-        self.visitor(1).submit(deleted, "/ui/-/restore", &fields)
+        self.visitor(1).press(deleted, ">Undo")
     }
 
     fn wait_for_all_tags(&self) {
@@ -176,7 +173,10 @@ fn a_restoration_that_fails_after_its_answer_shows_in_the_history_and_in_status(
     site.proxy.set(ProxyFault::None);
     wait_for_work("Status says so", RESTORED_WITHIN, || says("/ui/-/status"));
     wait_for_work("a second Undo has worked", RESTORED_WITHIN, || {
-        site.undo(&deleted);
+        let history = visitor.get("/ui/-/history/app");
+        if history.text().contains(">Undo<") {
+            visitor.press(&history, "Undo the deletion");
+        }
         !says("/ui/-/history/app")
     });
     site.wait_for_all_tags();

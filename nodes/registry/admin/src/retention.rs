@@ -75,8 +75,8 @@ pub enum RestoreSelection {
     SinceTime(Timestamp),
     /// The images that were deleted between these times.
     Deletions(RangeInclusive<Timestamp>),
-    /// The images that the same user deleted in the web UI between these times.
-    WebDeletion(RangeInclusive<Timestamp>),
+    /// The images of one deletion in the history, by its times and its key.
+    Deletion(RangeInclusive<Timestamp>, String),
 }
 
 /// The result of an image's restoration.

@@ -123,8 +123,20 @@ impl ImageFinder {
     }
 
     async fn search_one(&self, name: &Name) -> Result<Findings, RegistryError> {
+        let revisions = read_revisions(&*self.store, name).await?;
+        let manifests = revisions.into_iter().map(|(digest, _pushed)| digest);
+        let manifests: Vec<Digest> = manifests.collect();
+        self.search_among(name, &manifests).await
+    }
+
+    /// Searches only these manifests, for a caller that knows all which can lead to the sought digest.
+    pub async fn search_among(
+        &self,
+        name: &Name,
+        manifests: &[Digest],
+    ) -> Result<Findings, RegistryError> {
         let mut findings = Findings::default();
-        let summaries = Box::pin(self.read_manifests(name, &mut findings.gaps)).await?;
+        let summaries = Box::pin(self.read_manifests(name, manifests, &mut findings.gaps)).await?;
         if self.sought.is_some() && !self.has_sought(&summaries) {
             return Ok(findings);
         }
@@ -160,18 +172,14 @@ impl ImageFinder {
     async fn read_manifests(
         &self,
         name: &Name,
+        manifests: &[Digest],
         gaps: &mut Vec<String>,
     ) -> Result<Summaries, RegistryError> {
-        let revisions = read_revisions(&*self.store, name).await?;
-
         let mut summaries = Summaries::new();
         let mut unreadable = Vec::new();
-        for batch in revisions.chunks(BATCH) {
-            let reads: Vec<_> = batch
-                .iter()
-                .map(|(digest, _pushed)| self.summary(digest))
-                .collect();
-            for ((digest, _pushed), summary) in batch.iter().zip(try_join_all(reads).await?) {
+        for batch in manifests.chunks(BATCH) {
+            let reads: Vec<_> = batch.iter().map(|digest| self.summary(digest)).collect();
+            for (digest, summary) in batch.iter().zip(try_join_all(reads).await?) {
                 match summary {
                     Some(summary) => drop(summaries.insert(digest.clone(), summary)),
                     None => unreadable.push(layout::revision_link(name, digest)),

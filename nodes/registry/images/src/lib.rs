@@ -19,6 +19,7 @@ pub use manifest_reader::{ManifestContent, ManifestReader};
 pub use memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slot, Slots};
 pub use missing::Missing;
 pub use page::Page;
+pub use reader::history::deletions::UndoableDeletions;
 pub use reader::history::page::{ChangeFilter, HistoryPage, HistoryQuery, history_page};
 pub use reader::history::rows::{Fate, HistoryRow, short_digest};
 pub use reader::{ImageReader, KnownReferences, ReferenceIndex, RepositoryImages, UntaggedImage};

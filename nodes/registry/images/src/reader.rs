@@ -17,9 +17,10 @@ use roadstead_pulls::PullRecorder;
 use roadstead_repository::{
     CollectError, DigestId, Hold, HoldPeriods, HoldRecords, ImageNote, ImageState, Inventory,
     ManifestGraph, ManifestKey, MarkRules, MirrorScope, PresentManifests, RepositoryView,
-    hold_periods, holds, mirror_scope, walk,
+    UntaggedCleanup, hold_periods, holds, mirror_scope, walk,
 };
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_tag_rules::LeftoverRules;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
@@ -56,6 +57,9 @@ pub struct ImageReader {
     all_holds: OnceCell<Result<StoreHolds, Hold>>,
     mirrors: MirrorScope,
     periods: HoldPeriods,
+    /// `gc.untagged`
+    collects_untagged: bool,
+    leftover_rules: LeftoverRules,
     records: OnceCell<HoldRecords>,
     /// In a server: its pulls count before they are saved, as they do for its collections.
     pub pulls: Option<Arc<PullRecorder>>,
@@ -73,6 +77,7 @@ pub struct RepositoryImages {
     /// A tag or a manifest cannot be read, or leads nowhere: it could refer to any manifest.
     pub is_damaged: bool,
     graph: ManifestGraph,
+    cleanup: UntaggedCleanup,
 }
 
 /// A manifest without a tag that is no part or referrer of another manifest.
@@ -86,6 +91,8 @@ pub struct UntaggedImage {
 
 impl ImageReader {
     pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, config: &Config) -> Self {
+        let retention = config.retention.as_ref();
+        let rules = retention.map_or_default(|settings| settings.rules.as_slice());
         Self {
             store: Arc::clone(store),
             manifests: manifests.clone(),
@@ -95,6 +102,8 @@ impl ImageReader {
             all_holds: OnceCell::new(),
             mirrors: mirror_scope(config),
             periods: hold_periods(config),
+            collects_untagged: config.gc.untagged,
+            leftover_rules: LeftoverRules::new(rules),
             records: OnceCell::new(),
             pulls: None,
             journal: Arc::new(Journal::new(Arc::clone(store))),
@@ -325,9 +334,20 @@ impl ImageReader {
             graph: ManifestGraph::default(),
             is_damaged: view.has_unreadable(),
             holds: Vec::new(),
+            cleanup: self.cleanup(name),
             inventory,
             view,
         })
+    }
+
+    fn cleanup(&self, name: &Name) -> UntaggedCleanup {
+        if self.collects_untagged {
+            UntaggedCleanup::Collection
+        } else if self.leftover_rules.removes_untagged(name) {
+            UntaggedCleanup::Retention
+        } else {
+            UntaggedCleanup::None
+        }
     }
 
     /// Reads the remaining manifests, and finds the holds.

@@ -29,6 +29,9 @@ pub struct JournalEntry {
     pub peer: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The id of the request, for a deletion in the web UI: one request there removes many links.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) request: Option<String>,
     /// See [`ChangeContext::pushed`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pushed: Option<Timestamp>,
@@ -58,6 +61,7 @@ impl JournalEntry {
             token: None,
             peer: None,
             reason: change.reason,
+            request: None,
             pushed: None,
             complete: change.is_complete,
             undo_ms: None,
@@ -73,6 +77,8 @@ impl JournalEntry {
             user: named(&context.actor.user.name),
             token: named(&context.actor.user.token),
             peer: context.actor.peer.clone(),
+            request: named(&context.actor.request.id)
+                .filter(|_| context.cause == Cause::WebDeletion),
             pushed: context.pushed,
             undo_ms: context.undo_ms,
             store_time: context.store_time,

@@ -10,6 +10,7 @@ mod activity;
 mod batches;
 mod change;
 mod converted;
+mod deletions;
 mod entry;
 mod facts;
 mod files;
@@ -41,6 +42,7 @@ pub use batches::{Batch, PendingAction, PendingChange, PendingEdit, changes_in};
 pub use change::{
     Cause, ChangeContext, ChangeRecord, LinkChange, ManifestSummary, Recording, Reporting,
 };
+pub use deletions::Deletion;
 pub use entry::JournalEntry;
 use files::{JournalFiles, directory};
 pub use history::History;

@@ -47,7 +47,7 @@ pub use graph::ManifestGraph;
 pub use hold_period::{HoldPeriod, HoldPeriods};
 pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use holds::{Depth, MarkRules, holds, manifests_to_delete, restorable_indexes};
-pub use image_state::ImageState;
+pub use image_state::{ImageState, UntaggedCleanup};
 pub use implied::halves;
 pub use inventory::Inventory;
 pub use migrate::{ConvertedNotes, NoteFiles, migrate};

@@ -92,6 +92,18 @@ impl Retention {
 
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
+        let mut removals = self.removals().await?;
+
+        // A collection may have taken the image before the end of its undo, after a client deleted it.
+        let manifests = removals.iter().map(|note| layout::blob_data(&note.digest));
+        let manifests: Vec<StorePath> = manifests.collect();
+        let mut exist = self.store().which_exist(&manifests).await?.into_iter();
+        removals.retain(|_| exist.next() == Some(true));
+        Ok(removals)
+    }
+
+    /// The removed tags whose undo has not ended, each as it was removed last.
+    async fn removals(&self) -> Result<Vec<ImageNote>, RegistryError> {
         let notes = self.running_undos().await?;
 
         // A later removal of a tag replaces the earlier one in the map.
@@ -135,7 +147,7 @@ impl Retention {
         selected: &[TagSelection],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let mut removals = self.unless_interrupted(self.restorable()).await??;
+        let mut removals = self.unless_interrupted(self.removals()).await??;
 
         // A deleted manifest returns only with a proof that its repository had it. Notes that are not selected count, too.
         let mut deleted = BTreeMap::<Name, FormerManifests>::new();

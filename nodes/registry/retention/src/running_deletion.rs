@@ -71,7 +71,7 @@ impl Retention {
     ) -> Result<(), RegistryError> {
         let reaches_present = match selection {
             RestoreSelection::Since(_) | RestoreSelection::SinceTime(_) => true,
-            RestoreSelection::Deletions(times) | RestoreSelection::WebDeletion(times) => {
+            RestoreSelection::Deletions(times) | RestoreSelection::Deletion(times, _) => {
                 *times.end() == RunningDeletion::NO_END
             }
             RestoreSelection::Tag(..) | RestoreSelection::Digest(_) => false,

@@ -99,17 +99,17 @@ impl fmt::Display for UnmetRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let newest = self
             .newest
-            .map(|(limit, rank)| format!("the newest {limit}, and this is number {rank}"));
+            .map(|(limit, rank)| format!("the newest {limit} (this is number {rank})"));
         let pushed = self
             .pushed_within
             .map(|limit| format!("{} after the push", Age(limit)));
         let pulled = self.pulled_within.map(|(limit, age)| match age {
             Some(age) => format!(
-                "{} after a pull, and the last was {} ago",
+                "{} after a pull (the last was {} ago)",
                 Age(limit),
                 Age(age)
             ),
-            None => format!("{} after a pull, and there was none", Age(limit)),
+            None => format!("{} after a pull (there was none)", Age(limit)),
         });
         let criteria: Vec<String> = [newest, pushed, pulled].into_iter().flatten().collect();
         write!(f, "rule {} keeps {}", self.rule, criteria.join(", or "))

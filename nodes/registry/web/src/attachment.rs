@@ -1,5 +1,6 @@
 //! Signatures, SBOMs and reports: what the files in an attached manifest are.
 
+use std::cmp::Reverse;
 use std::time::SystemTime;
 
 use roadstead_oci::Digest;
@@ -9,7 +10,7 @@ use crate::report::Report;
 use crate::text::{NAME, file_name, shown};
 
 /// Files of one manifest, from the last: cosign appends a layer for each signature and attestation.
-const FILES: usize = 64;
+pub(crate) const FILES: usize = 64;
 
 /// cosign 3 signs with a statement of this type, in the same bundle as an attestation.
 const COSIGN_SIGNATURE: &str = "https://sigstore.dev/cosign/sign/v1";
@@ -18,7 +19,7 @@ const COSIGN_SIGNATURE: &str = "https://sigstore.dev/cosign/sign/v1";
 const CHART_SIGNATURE: &str = "application/vnd.cncf.helm.chart.provenance.v1.prov";
 
 /// In the order in which a page lists them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum AttachmentKind {
     Signature,
     Sbom,
@@ -65,6 +66,10 @@ pub(crate) struct Attachment {
     /// The part of the image that it is about, unless that is the whole: `linux/amd64`.
     pub(crate) part: Option<String>,
     pub(crate) report: Option<Report>,
+    /// Its artifact type and media type. A scanner attaches all its reports under the same.
+    pub(crate) series: String,
+    /// The file is an attestation, which has the document inside.
+    pub(crate) is_wrapped: bool,
 }
 
 #[derive(Debug)]
@@ -119,9 +124,26 @@ pub(crate) fn attachments(digest: &Digest, manifest: &PageManifest) -> Vec<Attac
             created: manifest.created(),
             part: None,
             report: None,
+            series: series(manifest, layer),
+            is_wrapped: layer.is_some_and(is_attestation),
         }
     });
     each.collect()
+}
+
+/// The positions of the newest report of each scanner for each platform. A blank or ambiguous one hides no conclusive one.
+pub(crate) fn deciding_reports(files: &[Attachment]) -> Vec<usize> {
+    let reports = files.iter().enumerate().filter_map(|(at, file)| {
+        let report = file.report.as_ref()?;
+        let newness = Reverse(report.scanned.or(file.created));
+        let rank = (report.evidence(), newness, Reverse(report.critical()));
+        Some(((&file.part, &report.scanner), rank, at))
+    });
+
+    let mut reports: Vec<_> = reports.collect();
+    reports.sort_unstable();
+    reports.dedup_by_key(|(scan, ..)| *scan);
+    reports.into_iter().map(|(.., at)| at).collect()
 }
 
 /// The signature that a chart carries in its own manifest.
@@ -136,7 +158,23 @@ pub(crate) fn chart_signature(digest: &Digest, manifest: &PageManifest) -> Optio
         created: manifest.created(),
         part: None,
         report: None,
+        series: String::new(),
+        is_wrapped: false,
     })
+}
+
+fn series(manifest: &PageManifest, layer: Option<&ContentLink>) -> String {
+    let artifact_type = match &manifest.kind {
+        ArtifactKind::Other(kind) => kind.as_str(),
+        _ => "",
+    };
+    let media_type = layer.map_or("", |it| it.media_type.as_str());
+    format!("{artifact_type} {}", shown(media_type, NAME))
+}
+
+fn is_attestation(layer: &ContentLink) -> bool {
+    let mut wrappers = ["dsse", "in-toto", "sigstore.bundle"].into_iter();
+    wrappers.any(|word| layer.media_type.contains(word))
 }
 
 /// What a manifest is, in a few words.

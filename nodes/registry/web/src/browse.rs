@@ -10,12 +10,14 @@ mod image_rows;
 mod image_summary;
 pub(crate) mod latest_count;
 mod levels;
+mod parents;
 pub(crate) mod removal;
 mod search;
 mod tag_page;
 mod tag_times;
 mod tagged_images;
 
+use std::collections::BTreeSet;
 use std::hash::Hash;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -30,12 +32,12 @@ use parking_lot::Mutex;
 use roadstead_content::{
     Backend, Cause, ChangeListener, Content, ContentChange, RegistryError, RepositorySubjects,
 };
-use roadstead_images::UsageReport;
+use roadstead_images::{Findings, UsageReport};
 use roadstead_oci::{Digest, Name};
 use roadstead_quotas::UsageCounter;
 use roadstead_replication::Records;
-use roadstead_repository::{last_change, tag_names_of_each};
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_repository::{last_change, tag_names, tag_names_of_each};
+use roadstead_storage_driver::{DirectoryEntry, Driver, StorePath, layout};
 use roadstead_tag_rules::is_attachment;
 use roadstead_util::{Freshness, Reading, Refreshed};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -45,6 +47,7 @@ use crate::views::repositories::{Amount, RepositoryRow};
 use attachments::StoredReport;
 use image_list::ImageList;
 use image_summary::ImageSummary;
+use tag_page::AFTER_ATTACHMENTS;
 use tag_times::TagTimes;
 
 pub(crate) use tag_page::{DueTags, TagQuery};
@@ -68,7 +71,10 @@ const REPOSITORIES: usize = 16;
 const SUMMARIES: NonZeroUsize = NonZeroUsize::new(20_000).expect("more than none");
 
 /// Counts of reports that are remembered, of about 200 bytes each.
-const REPORTS: usize = 2000;
+const REPORTS: usize = 20_000;
+
+/// Platforms whose indexes are remembered.
+const PLATFORMS: usize = 64;
 
 /// Time that a visitor waits for a reading.
 const WAIT: Duration = Freshness::WAIT;
@@ -133,6 +139,9 @@ pub(crate) struct Browser {
     due: Refreshed<(Name, bool, Option<u64>), DueTags>,
     /// By repository as well, since a blob is only readable in a repository that contains it.
     reports: Refreshed<(Name, Digest), StoredReport>,
+    /// The images that have a manifest as a part.
+    parents: Refreshed<(Name, Digest), Findings>,
+    deleted: Refreshed<(), BTreeSet<Name>>,
     views: Semaphore,
     pub counter: Arc<UsageCounter>,
     sizes: Refreshed<(), UsageReport>,
@@ -149,6 +158,8 @@ impl Browser {
             untagged: refreshed("untagged images", REPOSITORIES),
             due: refreshed("the decisions of retention", REPOSITORIES),
             reports: refreshed("a vulnerability report", REPORTS),
+            parents: refreshed("the indexes of a platform", PLATFORMS),
+            deleted: refreshed("the deleted repositories", 1),
             views: Semaphore::new(VIEWS),
             sizes: Refreshed::new(1, 1).with_warning(UsageCounter::FAILED),
             counter: Arc::new(UsageCounter::new(Arc::clone(&backend.store))),
@@ -189,9 +200,48 @@ impl Browser {
         self.sizes.last(&()).map(|it| Arc::clone(&it.value))
     }
 
+    /// The repositories that only have a history, and whether that list is current. `None` until it is first read.
+    pub(crate) async fn deleted_repositories(&self) -> (Option<Arc<BTreeSet<Name>>>, bool) {
+        let reader = self.content.image_reader();
+        let read = Box::pin(async move { reader.deleted_repositories().await });
+        self.deleted.get((), Freshness::Now, read).await
+    }
+
     /// Whether the repository has or had manifests.
     pub(crate) async fn is_repository(&self, name: &Name) -> Result<bool, RegistryError> {
         self.backend.exists(&layout::manifests(name)).await
+    }
+
+    /// Counts the tags of images, given the first names. The tags of signatures sort together, and may fill that listing.
+    async fn count_tags(
+        &self,
+        name: &Name,
+        first: Vec<DirectoryEntry>,
+    ) -> Result<Amount, RegistryError> {
+        let amount = |names: &[DirectoryEntry]| Amount {
+            counted: names.iter().filter(|it| !is_attachment(&it.name)).count(),
+            more: names.len() >= COUNTED_TAGS,
+        };
+        let before = amount(&first);
+        let Some(last) = first
+            .last()
+            .filter(|_| before.more && before.counted < first.len())
+        else {
+            return Ok(before);
+        };
+
+        let is_among_attachments = last.name.starts_with("sha256-") && is_attachment(&last.name);
+        let after = if is_among_attachments {
+            AFTER_ATTACHMENTS
+        } else {
+            &last.name
+        };
+        let later = tag_names(&*self.backend.store, name, Some(after), COUNTED_TAGS).await?;
+        let later = amount(&later);
+        Ok(Amount {
+            counted: before.counted + later.counted,
+            more: later.more,
+        })
     }
 
     /// The rows of repositories, in the same order.
@@ -201,12 +251,9 @@ impl Browser {
         usage: &UsageReport,
     ) -> Result<Vec<RepositoryRow>, RegistryError> {
         let tags = tag_names_of_each(&*self.backend.store, &names, COUNTED_TAGS).await?;
-        let counts = tags.iter().map(|tags| Amount {
-            counted: tags.iter().filter(|it| !is_attachment(&it.name)).count(),
-            more: tags.len() >= COUNTED_TAGS,
-        });
-        let counts: Vec<Amount> = counts.collect();
-        drop(tags);
+        let counts = names.iter().zip(tags);
+        let counts = read_all(counts.map(|(name, first)| self.count_tags(name, first))).await?;
+
         let mut rows = Vec::with_capacity(names.len());
         // Buckets have no times of directories, so the other repositories are skipped after the first without one.
         let mut has_times = true;

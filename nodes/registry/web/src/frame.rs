@@ -32,12 +32,28 @@ pub(crate) struct Frame {
     pub is_deletion_off: bool,
     /// Proves that a form came from this page.
     pub form_token: String,
+    /// Tells the forms of this page from equal forms of other pages.
+    pub form_id: String,
+    /// In the answer to a form, the pages that show the state of its subject.
+    pub related: Vec<RelatedPage>,
     /// Whether the address is that of a repository or image, which may have been deleted.
     pub has_history: bool,
     pub now: SystemTime,
 }
 
+#[derive(Debug, Clone)]
+pub(crate) struct RelatedPage {
+    pub label: String,
+    /// Below the base.
+    pub path: String,
+}
+
 impl Frame {
+    #[expect(clippy::unused_self, reason = "templates reach it through their frame")]
+    pub(crate) fn has_manual(&self) -> bool {
+        crate::manual::is_installed()
+    }
+
     /// Whether the visitor has the pages of usage and retention, for all repositories or for some.
     pub(crate) fn shows_space(&self) -> bool {
         self.shows_status || self.administered.is_some()

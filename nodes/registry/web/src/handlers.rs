@@ -6,7 +6,9 @@ mod background;
 pub(crate) mod command;
 mod content;
 mod deletion;
+mod download;
 mod form;
+mod history;
 mod images;
 mod manual;
 mod oidc;
@@ -14,6 +16,8 @@ mod replication;
 mod restore;
 mod retention;
 mod session;
+mod space;
+mod submission;
 mod tokens;
 mod usage;
 mod visit;
@@ -37,6 +41,7 @@ use crate::browse::Browser;
 use crate::browse::latest_count::LatestCount;
 use crate::frame::Frame;
 use crate::path::PagePath;
+use crate::receipts::Receipts;
 use crate::views::message::MessageView;
 use crate::views::retention::RetentionOutlook;
 use crate::views::status::StatusView;
@@ -72,6 +77,20 @@ enum PageError {
 
 type PageResult = Result<Response<Body>, PageError>;
 
+impl From<NoVisitor> for PageError {
+    fn from(refusal: NoVisitor) -> Self {
+        match refusal {
+            NoVisitor::Unchecked(error) => error.into(),
+            NoVisitor::LoginNeeded => Self::LoginNeeded,
+            NoVisitor::Denied(denied) => denied.into(),
+            NoVisitor::NoLogin => {
+                let text = "The users of this registry log in at a token server, which the web UI does not support.";
+                Self::forbidden("No login here", text)
+            }
+        }
+    }
+}
+
 impl PageError {
     fn forbidden(title: &'static str, text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::FORBIDDEN, title, text.into())
@@ -93,13 +112,14 @@ impl PageError {
 }
 
 /// The web UI of a registry, with what it remembers between visits.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Web {
     browser: Arc<Browser>,
     /// For the views `Retention` and `Usage`.
-    outlook: LatestCount<RetentionOutlook>,
+    outlook: Arc<LatestCount<RetentionOutlook>>,
     space: Arc<LatestCount<SpaceSummary>>,
-    commands: Option<Commands>,
+    commands: Option<Arc<Commands>>,
+    receipts: Arc<Receipts>,
     failed_restorations: Arc<FailedRestorations>,
 }
 
@@ -111,8 +131,9 @@ impl Web {
         Arc::new(Self {
             browser,
             failed_restorations: Arc::new(FailedRestorations::new(problems)),
-            commands: runner.map(Commands::new),
-            outlook: LatestCount::new("the decisions of retention"),
+            commands: runner.map(Commands::new).map(Arc::new),
+            receipts: Receipts::new(Arc::clone(&registry.content.backend.store)),
+            outlook: Arc::new(LatestCount::new("the decisions of retention")),
             space: Arc::new(LatestCount::new("the space of the repositories")),
         })
     }
@@ -166,26 +187,31 @@ async fn answer(
     {
         return failure(&frame, refused);
     }
-    let visit = &Visit::new(api, request, frame);
-    let answered = match (&path, admitted) {
-        (PagePath::Login, _) => session::log_in(visit, body).await,
-        (PagePath::Logout, _) => session::log_out(visit, body).boxed().await,
-        (PagePath::Oidc, _) => oidc::begin(visit).boxed().await,
-        (PagePath::OidcCallback, _) => oidc::finish(visit).boxed().await,
-        (PagePath::Tokens, Ok(())) => tokens::answer(visit, web, body).boxed().await,
+    let visit = Visit::new(api, request, frame);
+    let admitted = match admitted {
         // Operators need the status most in an outage of the storage.
-        (_, Ok(())) | (PagePath::Status, Err(NoVisitor::Unchecked(_))) => {
-            dispatch(visit, web, &path, body).await
-        }
-        (_, Err(NoVisitor::Unchecked(error))) => Err(error.into()),
-        (_, Err(NoVisitor::LoginNeeded)) => Err(PageError::LoginNeeded),
-        (_, Err(NoVisitor::Denied(denied))) => Err(denied.into()),
-        (_, Err(NoVisitor::NoLogin)) => {
-            let text = "The users of this registry log in at a token server, which the web UI does not support.";
-            Err(PageError::forbidden("No login here", text))
-        }
+        Err(NoVisitor::Unchecked(_)) if path == PagePath::Status => Ok(()),
+        admitted => admitted.map_err(PageError::from),
     };
-    answered.unwrap_or_else(|error| error_response(&visit.frame, &path, error))
+
+    let answered = match &path {
+        PagePath::Login => session::log_in(&visit, body).await,
+        PagePath::Logout => session::log_out(&visit, body).boxed().await,
+        PagePath::Oidc => oidc::begin(&visit).boxed().await,
+        PagePath::OidcCallback => oidc::finish(&visit).boxed().await,
+        _ if visit.request.method == Method::POST => {
+            return Box::pin(submission::answer(visit, web, &path, admitted, body)).await;
+        }
+        _ => match admitted {
+            Ok(()) => dispatch(&visit, web, &path).await,
+            Err(refusal) => Err(refusal),
+        },
+    };
+    answered.unwrap_or_else(|error| {
+        let query = visit.request.uri.query();
+        let query = query.map_or_default(|query| format!("?{query}"));
+        error_response(&visit.frame, &format!("{path}{query}"), error)
+    })
 }
 
 /// Views of content read many objects. The status must not wait behind them while the storage hangs.
@@ -195,6 +221,7 @@ fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
         | PagePath::Repository(_)
         | PagePath::Image(..)
         | PagePath::History(..)
+        | PagePath::Deleted
         | PagePath::Usage
         | PagePath::Retention
             if request.is_read() && request.granted.is_some() =>
@@ -206,24 +233,10 @@ fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
     }
 }
 
-async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> PageResult {
+async fn dispatch(visit: &Visit, web: &Web, path: &PagePath) -> PageResult {
     let frame = &visit.frame;
-    if visit.request.method == Method::POST {
-        let allowed = [Method::GET, Method::HEAD];
-        return match path {
-            PagePath::Retention if frame.shows_space() => {
-                Box::pin(retention::answer(visit, web, body)).await
-            }
-            PagePath::Restore => Box::pin(restore::answer(visit, web, body)).await,
-            PagePath::Usage if frame.shows_status && visit.is_removal_on() => {
-                Box::pin(usage::collect(visit, web, body)).await
-            }
-            PagePath::Delete => Box::pin(deletion::answer(visit, web, body)).await,
-            _ => Ok(roadstead_api::error::method_not_allowed(&allowed)),
-        };
-    }
     if let PagePath::Download(name, digest) = path {
-        return Box::pin(images::download(visit, web, name, digest)).await;
+        return Box::pin(download::answer(visit, web, name, digest)).await;
     }
     let permit = web.browser.begin_view().await?;
     let html = match path {
@@ -232,8 +245,14 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         }
         PagePath::Repository(name) => images::repository(visit, web, name).await?,
         PagePath::Image(name, reference) => images::image(visit, web, name, reference).await?,
-        PagePath::History(name, tag) => images::history(visit, web, name, tag.as_ref()).await?,
-        PagePath::Manual(file) => return manual::answer(frame, file).await,
+        PagePath::History(name, tag) => {
+            history::history(visit, web, name, tag.as_ref())
+                .boxed()
+                .await?
+        }
+        PagePath::Deleted => history::deleted_repositories(visit, web).boxed().await?,
+        PagePath::Tokens => return tokens::list(visit).boxed().await,
+        PagePath::Manual(file) => return manual::answer(visit, file).await,
         PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }
@@ -250,7 +269,6 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         | PagePath::Logout
         | PagePath::Oidc
         | PagePath::OidcCallback
-        | PagePath::Tokens
         | PagePath::Download(..)
         | PagePath::Asset(_)
         | PagePath::Unknown => return Err(PageError::not_found()),
@@ -260,18 +278,16 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
     Ok(html_response(StatusCode::OK, html))
 }
 
-fn error_response(frame: &Frame, path: &PagePath, error: PageError) -> Response<Body> {
+/// `then` is the address, below `/ui`, to which a login leads.
+fn error_response(frame: &Frame, then: &str, error: PageError) -> Response<Body> {
     match error {
-        PageError::LoginNeeded => {
-            let then = path.to_string();
-            redirect(frame, &format!("/-/login?then={}", form::encode(&then)))
-        }
+        PageError::LoginNeeded => redirect(frame, &session::login_address(then)),
         PageError::Hidden => {
             request::denied(
                 StatusCode::NOT_FOUND.as_u16(),
                 Some("the visitor may not see this page"),
             );
-            error_response(frame, path, PageError::not_found())
+            error_response(frame, then, PageError::not_found())
         }
         PageError::Elsewhere(path) => redirect(frame, &path),
         PageError::Refused(status, title, text) => message(frame, status, title, &text),

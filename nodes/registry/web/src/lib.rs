@@ -13,11 +13,15 @@ mod format;
 mod frame;
 mod handlers;
 mod manifest;
+mod manual;
 mod path;
+mod receipts;
 pub mod remote;
 mod report;
 mod search_query;
+mod statement;
 mod text;
+mod version;
 mod views;
 
 pub use handlers::Web;

@@ -160,6 +160,14 @@ impl PageManifest {
         self.images.iter().filter(|image| !image.is_attestation)
     }
 
+    /// The kind whose clients pull an index with this manifest as its first platform. Container engines refuse artifacts.
+    pub(crate) fn kind_of_its_index(&self) -> ArtifactKind {
+        match self.kind {
+            ArtifactKind::Image | ArtifactKind::Index => ArtifactKind::Index,
+            _ => ArtifactKind::Other(String::new()),
+        }
+    }
+
     /// Whether it is what a repository is for, rather than an attachment or the cache of a build.
     pub(crate) fn is_product(&self) -> bool {
         match self.kind {

@@ -8,6 +8,7 @@
 //! /team/app@sha256:...    image, by digest
 //! /-/download/team/app@sha256:...    a blob, as a file
 //! /-/history/team/app, /-/history/team/app:1.2
+//! /-/deleted              repositories that are gone
 //! /-/manual/index.md
 //! /-/login, /-/logout, /-/delete, /-/status, /-/style.css
 //! /-/oidc, /-/oidc/callback, /-/tokens, /-/usage, /-/retention, /-/replication
@@ -34,6 +35,8 @@ pub(crate) enum PagePath {
     History(Name, Option<Tag>),
     /// The name of a file of the installed manual.
     Manual(String),
+    /// The list of deleted repositories.
+    Deleted,
     Usage,
     Retention,
     Replication,
@@ -78,6 +81,7 @@ impl PagePath {
         }
         if let Some(own) = path.strip_prefix("-/") {
             return match own {
+                "deleted" => Self::Deleted,
                 "usage" => Self::Usage,
                 "retention" => Self::Retention,
                 "replication" => Self::Replication,
@@ -127,6 +131,7 @@ impl PagePath {
                 | Self::Image(..)
                 | Self::History(..)
                 | Self::Manual(_)
+                | Self::Deleted
                 | Self::Status
                 | Self::Tokens
                 | Self::Usage
@@ -154,6 +159,7 @@ impl fmt::Display for PagePath {
             Self::History(name, None) => write!(f, "/-/history/{name}"),
             Self::History(name, Some(tag)) => write!(f, "/-/history/{name}:{tag}"),
             Self::Manual(file) => write!(f, "/-/manual/{file}"),
+            Self::Deleted => f.write_str("/-/deleted"),
             Self::Usage => f.write_str("/-/usage"),
             Self::Retention => f.write_str("/-/retention"),
             Self::Replication => f.write_str("/-/replication"),

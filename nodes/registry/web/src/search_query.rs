@@ -1,6 +1,10 @@
 //! The text of a search, as people type or paste it: a word, a reference to an image, or a command that has one.
 
+mod pasted;
+
 use roadstead_oci::{Digest, Name, Tag};
+
+use pasted::PastedText;
 
 /// Shorter hexadecimal words, such as `cafe` and `2024`, are hardly meant as digests.
 const SHORTEST_DIGEST: usize = 7;
@@ -15,6 +19,8 @@ pub(crate) struct SearchQuery {
     /// The name without its first component, if that looks like the host of another registry. Both forms are searched,
     /// because the names of a mirror's repositories may include the host.
     without_host: Option<String>,
+    /// Further parts of the names, from a text of several words.
+    more_words: Vec<String>,
     pub(crate) tag: Option<Tag>,
     pub(crate) digest: Option<Digest>,
     pub(crate) digest_beginning: Option<String>,
@@ -25,7 +31,8 @@ pub(crate) struct SearchQuery {
 impl SearchQuery {
     /// `host` is this registry as clients name it.
     pub(crate) fn parse(text: &str, host: &str) -> Self {
-        let mut reference = reference_in(text);
+        let pasted = PastedText::parse(text, host);
+        let mut reference = pasted.reference;
         let mut is_url = false;
         if let Some((scheme, rest)) = reference.split_once("://") {
             is_url = scheme.starts_with("http");
@@ -42,12 +49,20 @@ impl SearchQuery {
         }
 
         let mut query = Self::of_path(path);
-        // A single word after a host can only be a repository's name, not a tag or a digest.
-        if is_host && query.is_word {
+        // A single word after a host or beside others can only be a repository's name, not a tag or a digest.
+        if (is_host || !pasted.more_words.is_empty()) && query.is_word {
             query = Self {
                 name: query.name,
                 ..Self::default()
             };
+        }
+
+        query.more_words = pasted.more_words;
+        if let Some(version) = pasted.version
+            && query.digest.is_none()
+        {
+            query.tag = as_tag(version);
+            query.is_word = false;
         }
 
         if let Some((first, rest)) = query.name.split_once('/')
@@ -62,10 +77,8 @@ impl SearchQuery {
 
     /// Parses `name:tag@digest`, in which each part is optional.
     fn of_path(path: &str) -> Self {
-        let lower = path.to_ascii_lowercase();
-        let is_digest = lower.starts_with("sha256:") || lower.starts_with("sha512:");
         let (image, digest) = match path.split_once('@') {
-            None if is_digest => ("", Some(path)),
+            None if has_algorithm(path) => ("", Some(path)),
             None => (path, None),
             Some((image, digest)) => (image, Some(digest)),
         };
@@ -76,11 +89,7 @@ impl SearchQuery {
 
         let (name, tag) = image.split_once(':').unwrap_or((image, default_part));
         // As in `docker pull`, a digest overrules the tag beside it.
-        let tag = if digest.is_some() {
-            None
-        } else {
-            tag.parse().ok()
-        };
+        let tag = if digest.is_some() { None } else { as_tag(tag) };
 
         // A digest that was copied in its shortened form may end with an ellipsis.
         let digest = digest.unwrap_or(default_part);
@@ -96,6 +105,7 @@ impl SearchQuery {
         let mut query = Self {
             name: name.to_lowercase(),
             without_host: None,
+            more_words: Vec::new(),
             tag,
             digest: whole.ok(),
             digest_beginning: is_beginning.then(|| hex.to_owned()),
@@ -121,7 +131,9 @@ impl SearchQuery {
     pub(crate) fn matches(&self, name: &Name) -> bool {
         let name = name.as_str();
         let without_host = self.without_host.as_ref();
-        name.contains(&self.name) || without_host.is_some_and(|prefix| name.starts_with(prefix))
+        let has_name = name.contains(&self.name)
+            || without_host.is_some_and(|prefix| name.starts_with(prefix));
+        has_name && self.more_words.iter().all(|word| name.contains(word))
     }
 
     /// The repository that the text names if it begins with a host without a dot, such as a service of Compose.
@@ -133,23 +145,39 @@ impl SearchQuery {
     /// The repositories that the text may name exactly.
     pub(crate) fn exact_names(&self) -> Vec<Name> {
         let names = std::iter::once(&self.name).chain(&self.without_host);
-        names.filter_map(|name| name.parse().ok()).collect()
+        let names = names.filter_map(|name| name.parse().ok());
+        names.filter(|name| self.matches(name)).collect()
     }
 }
 
-/// The first word that looks like a reference to an image, or else the last word, without its quotes.
-fn reference_in(text: &str) -> &str {
-    let mut words = text.split_whitespace();
-    let reference = words
-        .clone()
-        .find(|word| word.contains(['/', '@']) && !is_path(word));
-    let word = reference.or_else(|| words.next_back()).unwrap_or_default();
-    word.trim_matches(['"', '\'', '`', ','])
+/// Tags cannot have the plus sign of a version, so Helm pushes an underscore instead.
+fn as_tag(text: &str) -> Option<Tag> {
+    text.replace('+', "_").parse().ok()
 }
 
-/// Whether a word of a command is a file or a volume, such as `./data` or `data:/data`.
-fn is_path(word: &str) -> bool {
-    word.starts_with(['/', '.', '~', '$']) || (word.contains(":/") && !word.contains("://"))
+/// The tag or digest in the text of a repository's filter, which may be a whole reference or command.
+pub(crate) fn tag_filter(text: &str) -> String {
+    let pasted = PastedText::parse(text, "");
+    let last_part = pasted.reference.rsplit('/').next().unwrap_or_default();
+
+    let filter = match (last_part.split_once('@'), last_part.split_once(':')) {
+        (Some((_name, digest)), _) => digest,
+        _ if has_algorithm(last_part) => last_part,
+        (None, Some((_name, tag))) => tag,
+        (None, None) => pasted.version.unwrap_or(text),
+    };
+    filter.trim_end_matches('…').replace('+', "_")
+}
+
+fn has_algorithm(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    lower.starts_with("sha256:") || lower.starts_with("sha512:")
+}
+
+/// Whether the text is a digest, whole or as pages shorten it, rather than the hash of a commit.
+pub(crate) fn is_digest(text: &str) -> bool {
+    let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    has_algorithm(text) || (is_hex && matches!(text.len(), 12 | 64))
 }
 
 #[cfg(test)]
@@ -197,8 +225,54 @@ mod tests {
             ("abababababab", "abababababab||abababababab|abababababab"),
             ("sha256:xyz", "sha256:xyz|||"),
             ("team/app:", "team/app|||"),
+            ("charts/web:1.1.0+build.5", "charts/web||1.1.0_build.5|"),
+            (
+                "docker pull --platform linux/arm64 registry.test:5000/app:v1",
+                "app||v1|",
+            ),
+            ("docker pull --platform=linux/arm64 app:v1", "app||v1|"),
+            (
+                "podman run --rm -p 80:80 -e A=b/c --name x team/app:v1 ls a/b",
+                "team/app||v1|",
+            ),
+            ("docker run --rm app:v1", "app||v1|"),
+            (
+                "kubectl run web --image=team/app:v1 -n shop",
+                "team/app||v1|",
+            ),
+            ("FROM --platform=linux/amd64 app:v1 AS build", "app||v1|"),
+            (
+                "helm install web oci://registry.test:5000/charts/web --version 1.1.0+b --plain-http",
+                "charts/web||1.1.0_b|",
+            ),
+            (
+                "Failed to pull image \"registry.test:5000/app:v1\": rpc error",
+                "app||v1|",
+            ),
         ] {
             assert_eq!(parsed(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_word_must_be_in_the_name() {
+        let query = SearchQuery::parse("Payments api", "registry.test:5000");
+        let matches = |name: &str| query.matches(&name.parse().unwrap());
+        assert!(matches("payments/api") && matches("api/payments"));
+        assert!(!matches("shop/api") && !query.names_image());
+    }
+
+    #[test]
+    fn the_filter_of_a_repository_takes_whole_references() {
+        for (text, filter) in [
+            ("RC", "RC"),
+            ("1.1.0+build.5", "1.1.0_build.5"),
+            ("team/app:v1", "v1"),
+            ("docker pull host:5000/app:v1", "v1"),
+            ("host:5000/app:v1@sha256:abcdef", "sha256:abcdef"),
+            ("sha256:abcdef…", "sha256:abcdef"),
+        ] {
+            assert_eq!(tag_filter(text), filter, "{text}");
         }
     }
 }

@@ -253,6 +253,28 @@ impl RepositorySubjects {
         wanted.map(|(digest, _)| digest.clone()).collect()
     }
 
+    /// The indexes that may have this manifest as a part, at any depth. Some may be deleted.
+    pub fn indexes_above(&self, manifest: &Digest) -> Vec<Digest> {
+        let known = self.known.lock();
+        let mut found = Vec::<&Digest>::new();
+        let mut parts = HashSet::from([manifest]);
+        loop {
+            let before = found.len();
+            for (index, ((_subject, entries), _added)) in &known.outlines {
+                // The entries of a long index are not remembered.
+                let may_have_part = entries
+                    .as_ref()
+                    .is_none_or(|entries| entries.iter().any(|entry| parts.contains(entry)));
+                if may_have_part && parts.insert(index) {
+                    found.push(index);
+                }
+            }
+            if found.len() == before {
+                return found.into_iter().cloned().collect();
+            }
+        }
+    }
+
     /// The references of a manifest to other manifests. `None` if it has to be read for them.
     pub fn references(&self, digest: &Digest) -> Option<References> {
         let (known, mut found) = (self.known.lock(), References::default());

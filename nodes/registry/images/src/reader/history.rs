@@ -1,5 +1,6 @@
 //! Tells for a page of the history why its former images are still here.
 
+pub(crate) mod deletions;
 pub(crate) mod page;
 pub(crate) mod rows;
 
@@ -74,6 +75,7 @@ impl ImageReader {
                     .map(Into::into),
                 is_deleted: true,
                 is_released: true,
+                cleanup: images.cleanup,
             };
             row.fate = match state_of(digest) {
                 Some(state) => Some(Fate::Stored(state)),

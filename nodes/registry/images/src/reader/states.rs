@@ -25,6 +25,7 @@ impl RepositoryImages {
             since: view.roots.last_changes.get(&id).copied(),
             is_deleted,
             is_released: later == Hold::Released,
+            cleanup: self.cleanup,
         };
 
         let mut states = HashMap::new();

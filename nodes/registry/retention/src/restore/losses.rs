@@ -21,6 +21,8 @@ pub(crate) struct Loss {
     pub(crate) pushed: Option<Timestamp>,
     /// The cause and the user of a deletion.
     pub(crate) deleter: Option<(Cause, String)>,
+    /// See [`JournalEntry::deletion_key`].
+    pub(crate) deletion_key: Option<String>,
 }
 
 /// The tag or the manifest that a loss concerns. Tags sort first.
@@ -38,6 +40,7 @@ impl Loss {
             at,
             pushed: None,
             deleter: None,
+            deletion_key: None,
         }
     }
 
@@ -67,6 +70,7 @@ impl Loss {
         let mut loss = Self::new(entry.tag().cloned(), entry.former()?, entry.at);
         if entry.new.is_none() {
             loss.deleter = Some((entry.cause, entry.user.clone().unwrap_or_default()));
+            loss.deletion_key = entry.deletion_key();
         }
         Some(loss)
     }

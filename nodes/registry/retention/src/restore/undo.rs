@@ -161,7 +161,7 @@ impl Retention {
             None => false,
         };
 
-        let selecting = self.select(&restorer, selection, recorded, tag_history.as_ref());
+        let selecting = self.select(&restorer, selection, recorded, tag_history.as_ref(), print);
         let mut images = self.unless_interrupted(selecting).await??;
 
         // If the tag's present image lacks parts, repair that image instead of moving the tag back.

@@ -109,7 +109,7 @@ fn a_tag_goes_if_rules_match_it_and_none_keeps_it() {
     let reasons = decisions(&rules, &images).into_iter();
     let reasons = reasons.map(|decision| decision.reason());
     let expected = [
-        "pushed 20d ago; rule 1 keeps the newest 2, and this is number 3; rule 2 keeps 1d after the push",
+        "pushed 20d ago; rule 1 keeps the newest 2 (this is number 3); rule 2 keeps 1d after the push",
         "rule 1: among the newest 2",
         "rule 1: among the newest 2",
         "rule 2: pushed 20h ago, within 1d",
@@ -199,8 +199,8 @@ fn a_rule_on_pulls_keeps_pulled_and_new_images_and_waits_for_a_full_period() {
     };
     let expected = [
         "rule 1: pulled 3h ago, within 1d",
-        "pushed 20d ago; rule 1 keeps 1d after a pull, and the last was 2d ago",
-        "pushed 20d ago; rule 1 keeps 1d after a pull, and there was none",
+        "pushed 20d ago; rule 1 keeps 1d after a pull (the last was 2d ago)",
+        "pushed 20d ago; rule 1 keeps 1d after a pull (there was none)",
         "rule 1: pushed 2h ago, within 1d",
     ];
     assert_eq!(reasons(24), expected);

@@ -11,7 +11,7 @@ use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokens, Command, Metadata,
     Outcome, Revocation, StoredAccessToken, Unavailable,
 };
-use roadstead_oci::is_name_pattern;
+use roadstead_oci::{Name, is_name_pattern};
 use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
@@ -111,6 +111,8 @@ pub enum AccessTokenError {
         "no repository name matches {0:?}: names have lower-case letters, digits and . _ - /, with * and ** for any"
     )]
     Repositories(String),
+    #[error("no repository name matches {0:?}: write {0}** for all repositories of that namespace")]
+    Namespace(String),
     #[error("the action {0:?} is unknown: write pull, push, delete, catalog, *, audit or admin")]
     Action(String),
     #[error(
@@ -397,12 +399,28 @@ fn complete(mut new: NewAccessToken) -> Result<NewAccessToken, AccessTokenError>
     if new.actions.is_empty() {
         new.actions.push("*".to_owned());
     }
-    if let Some(pattern) = new.repositories.iter().find(|text| !is_name_pattern(text)) {
-        return Err(AccessTokenError::Repositories(pattern.clone()));
+    for pattern in &new.repositories {
+        check_pattern(pattern)?;
     }
     let unknown = |action: &&String| AccessAction::named(action).is_none();
     match new.actions.iter().find(unknown) {
         Some(action) => Err(AccessTokenError::Action(action.clone())),
         None => Ok(new),
+    }
+}
+
+/// Refuses a pattern that no repository can match, since its token would allow nothing.
+fn check_pattern(pattern: &str) -> Result<(), AccessTokenError> {
+    let can_match = |pattern: &str| {
+        let example = pattern.replace('*', "a");
+        is_name_pattern(pattern) && example.parse::<Name>().is_ok()
+    };
+
+    if can_match(pattern) {
+        Ok(())
+    } else if pattern.strip_suffix('/').is_some_and(can_match) {
+        Err(AccessTokenError::Namespace(pattern.to_owned()))
+    } else {
+        Err(AccessTokenError::Repositories(pattern.to_owned()))
     }
 }

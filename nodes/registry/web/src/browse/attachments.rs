@@ -1,7 +1,7 @@
 //! The files that are attached to an image: by a subject, by cosign's tags, or in the index of a build.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,18 +11,17 @@ use roadstead_storage_driver::{Optional as _, layout};
 use roadstead_util::Freshness;
 use tokio::time::{Instant, timeout_at};
 
+use super::findings::{REPORTS, choose_reports};
 use super::image_rows::{AT_ONCE, AttachmentSources, REFERRERS};
 use super::{RepositoryReader, WAIT};
-use crate::attachment::{Attachment, AttachmentKind, attachments};
+use crate::attachment::{Attachment, AttachmentKind, FILES, attachments, deciding_reports};
+use crate::format::{count, number};
 use crate::manifest::{ArtifactKind, PageManifest};
 use crate::report::{Report, ReportReader};
 
-/// Files of each kind that a page lists, and files that are sorted for that.
+/// Files of each kind and platform that a page lists, and files that are sorted for that.
 const LISTED: usize = 50;
 const SORTED: usize = 4000;
-
-/// The newest files that are searched for findings.
-pub(super) const REPORTS: usize = 16;
 
 /// Bytes of a report. Those of images with thousands of findings have some tens of megabytes.
 const REPORT_BYTES: u64 = 256 << 20;
@@ -40,6 +39,26 @@ pub(super) struct FoundAttachments {
     pub(super) unlisted: usize,
     /// A later visit may find more.
     pub(super) is_incomplete: bool,
+    /// A sentence about each limit that the search has reached.
+    pub(super) limits: BTreeSet<String>,
+}
+
+impl FoundAttachments {
+    /// Sorts the files, and keeps the newest of each kind, and each report whose findings count.
+    fn shorten(&mut self) {
+        self.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
+        let deciding: HashSet<usize> = deciding_reports(&self.files).into_iter().collect();
+
+        let all = self.files.len();
+        let mut listed = HashMap::<(AttachmentKind, Option<String>), usize>::new();
+        let mut positions = 0..;
+        self.files.retain(|file| {
+            let of_kind = listed.entry((file.kind, file.part.clone())).or_default();
+            *of_kind += 1;
+            positions.next().is_some_and(|at| deciding.contains(&at)) || *of_kind <= LISTED
+        });
+        self.unlisted += all - self.files.len();
+    }
 }
 
 impl RepositoryReader {
@@ -51,11 +70,20 @@ impl RepositoryReader {
         mut candidates: Vec<Part>,
         (sources, is_large): (&AttachmentSources<'_>, bool),
     ) -> Result<FoundAttachments, RegistryError> {
+        let mut limits = BTreeSet::new();
         for (subject, part) in subjects {
             let candidate = |digest| (digest, part.clone());
             let tagged = self.attached_tags(subject, sources, is_large).await?;
             candidates.extend(tagged.into_iter().map(candidate));
-            candidates.extend(sources.referrers_of(subject).into_iter().map(candidate));
+
+            let referrers = sources.referrers_of(subject);
+            if referrers.len() == REFERRERS {
+                let most = number(REFERRERS);
+                limits.insert(format!(
+                    "Only {most} attachments of a platform are read, which need not be the newest."
+                ));
+            }
+            candidates.extend(referrers.into_iter().map(candidate));
             if is_large || !sources.is_complete {
                 let pushed = self.content.referrers.pushed(&self.name, subject).await?;
                 candidates.extend(pushed.into_iter().take(REFERRERS).map(candidate));
@@ -63,6 +91,7 @@ impl RepositoryReader {
         }
         let mut found = FoundAttachments {
             is_incomplete: sources.referrers.is_none() || (!is_large && !sources.is_complete),
+            limits,
             ..FoundAttachments::default()
         };
         let mut seen = HashSet::new();
@@ -71,17 +100,8 @@ impl RepositoryReader {
             candidates.retain(|it| seen.insert(it.0.clone()));
             candidates = self.read_attachments(candidates, &mut found).await?;
         }
-        found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
-        let all = found.files.len();
-        let mut listed = (AttachmentKind::Signature, 0);
-        found.files.retain(|it| {
-            listed = (it.kind, if it.kind == listed.0 { listed.1 + 1 } else { 1 });
-            listed.1 <= LISTED
-        });
-        found.unlisted += all - found.files.len();
         self.count_findings(&mut found).await;
-        // Some files have turned out to be reports.
-        found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
+        found.shorten();
         Ok(found)
     }
 
@@ -119,7 +139,9 @@ impl RepositoryReader {
     ) -> Result<Vec<Part>, RegistryError> {
         let reads = candidates.into_iter().map(|candidate| async move {
             let manifest = self.page_manifest(&candidate.0).await?;
-            Ok::<_, RegistryError>(manifest.map(|it| files_of(&candidate, &it)))
+            Ok::<_, RegistryError>(
+                manifest.map(|it| (files_of(&candidate, &it), it.layers.len() > FILES)),
+            )
         });
         let reads: Vec<_> = reads.collect();
         let (mut reads, mut listed) = (stream::iter(reads).buffered(AT_ONCE), Vec::new());
@@ -130,7 +152,11 @@ impl RepositoryReader {
                 return Ok(listed);
             };
             let Some(read) = next? else { return Ok(listed) };
-            let (files, more) = read.unwrap_or_default();
+            let ((files, more), has_more_files) = read.unwrap_or_default();
+            if has_more_files {
+                let limit = format!("Only the last {FILES} files of an attachment are read.");
+                found.limits.insert(limit);
+            }
             listed.extend(
                 more.into_iter()
                     .take(REFERRERS.saturating_sub(listed.len())),
@@ -139,6 +165,11 @@ impl RepositoryReader {
                 found.files.extend(files);
             } else {
                 found.unlisted += files.len();
+                let limit = format!(
+                    "Only {} attached files are read, which need not be the newest.",
+                    number(SORTED)
+                );
+                found.limits.insert(limit);
             }
         }
     }
@@ -146,13 +177,24 @@ impl RepositoryReader {
     /// A report may be attached under any type, so files of unknown kinds are tried as well.
     async fn count_findings(&self, found: &mut FoundAttachments) {
         let deadline = Instant::now() + WAIT;
-        let mut tried = 0;
-        for attachment in &mut found.files {
-            let may_be_report = attachment.kind >= AttachmentKind::Report && tried < REPORTS;
-            let Some(file) = attachment.file.as_ref().filter(|_| may_be_report) else {
+        let files = found.files.iter_mut();
+        let mut files: Vec<_> = files
+            .filter(|it| it.kind >= AttachmentKind::Report)
+            .collect();
+        let unread = choose_reports(&mut files, |it| {
+            ((it.part.clone(), it.series.clone()), it.created)
+        });
+        if unread > 0 {
+            let unread = count(unread, "older file");
+            found.limits.insert(format!(
+                "The findings come from the newest {REPORTS} files of each platform and type. Not searched: {unread}."
+            ));
+        }
+
+        for attachment in files {
+            let Some(file) = &attachment.file else {
                 continue;
             };
-            tried += 1;
             match timeout_at(deadline, self.report(&file.digest)).await {
                 Ok(Some(stored)) => {
                     if let StoredReport::Counted(report) = &*stored {

@@ -1,6 +1,8 @@
 //! The critical findings of the rows of a list. As in the view of an image, the newest report of each scanner counts.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::hash::Hash;
 use std::time::SystemTime;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -8,21 +10,22 @@ use roadstead_content::RegistryError;
 use roadstead_oci::Digest;
 use tokio::time::timeout;
 
-use super::attachments::{REPORTS, StoredReport};
-use super::image_rows::AttachmentSources;
+use super::attachments::StoredReport;
+use super::image_rows::{AttachmentSources, REFERRERS};
 use super::{READINGS, RepositoryReader, WAIT};
 use crate::attachment::{AttachmentKind, attachments};
 use crate::manifest::PageManifest;
 use crate::views::repository::ImageRow;
 
-/// Files that are remembered of one manifest, from the last.
-const FILES: usize = 4;
+/// The newest files of one platform and one type that are searched for findings. Only its content names a report's scanner,
+/// so frequent reports of one scanner must leave room for a weekly one of another.
+pub(super) const REPORTS: usize = 50;
 
 /// A file that may be a report.
 #[derive(Debug, Clone)]
 pub(super) struct ReportFile {
-    /// Files that call themselves reports come first, and then the newest.
-    rank: (AttachmentKind, Reverse<Option<SystemTime>>),
+    series: String,
+    created: Option<SystemTime>,
     digest: Digest,
 }
 
@@ -31,15 +34,42 @@ impl ReportFile {
         if manifest.is_product() {
             return Vec::new();
         }
+
         let all = attachments(digest, manifest).into_iter();
-        let files = all
-            .filter(|it| it.kind >= AttachmentKind::Report)
-            .filter_map(|it| {
-                let (rank, digest) = ((it.kind, Reverse(it.created)), it.file?.digest);
-                Some(Self { rank, digest })
-            });
-        files.take(FILES).collect()
+        let files = all.filter(|it| it.kind >= AttachmentKind::Report);
+        let files = files.filter_map(|it| {
+            Some(Self {
+                series: it.series,
+                created: it.created,
+                digest: it.file?.digest,
+            })
+        });
+        files.collect()
     }
+}
+
+/// Keeps the newest [`REPORTS`] files of each series, ordered so that the newest of every series comes first. `describe`
+/// gives a file's series and time. Returns the number of the others.
+pub(super) fn choose_reports<T, S: Hash + Eq>(
+    files: &mut Vec<T>,
+    describe: impl Fn(&T) -> (S, Option<SystemTime>),
+) -> usize {
+    let all = files.len();
+    files.sort_by_cached_key(|file| Reverse(describe(file).1));
+
+    let mut counts = HashMap::<S, usize>::new();
+    let mut ranked = Vec::new();
+    for file in files.drain(..) {
+        let rank = counts.entry(describe(&file).0).or_default();
+        *rank += 1;
+        if *rank <= REPORTS {
+            ranked.push((*rank, file));
+        }
+    }
+
+    ranked.sort_by_key(|(rank, _)| *rank);
+    files.extend(ranked.into_iter().map(|(_, file)| file));
+    all - files.len()
 }
 
 impl RepositoryReader {
@@ -72,6 +102,7 @@ impl RepositoryReader {
         let subjects: Vec<&Digest> = summary.parts.iter().chain([&row.digest]).collect();
         for (part, subject) in subjects.into_iter().enumerate() {
             let mut manifests = sources.referrers_of(subject);
+            row.has_partial_marks |= manifests.len() == REFERRERS;
             if let Some(tags) = sources.tags {
                 manifests.extend(tags.attached_to(subject).map(|(_, digest)| digest.clone()));
             }
@@ -79,30 +110,42 @@ impl RepositoryReader {
                 for file in &self.summary(&manifest).await?.reports {
                     files.push((file.clone(), part, self.link(&manifest)));
                 }
-                files.sort_by_key(|(file, ..)| file.rank);
-                files.truncate(REPORTS);
             }
         }
         if files.is_empty() {
             return Ok(true);
         }
+
+        let unread = choose_reports(&mut files, |(file, part, _)| {
+            ((*part, file.series.clone()), file.created)
+        });
+        row.has_partial_marks |= unread > 0;
+
         // The index of referrers keeps deleted ones.
         let links: Vec<_> = files.iter().map(|(.., link)| link.clone()).collect();
         let mut exist = self.store().which_exist(&links).await?.into_iter();
         files.retain(|_| exist.next() == Some(true));
-        let mut scans = Vec::new();
+
+        // The mark follows each report, since the page may not wait for the last one.
+        let mut deciding = HashMap::new();
         for (file, part, _) in files {
             let Some(stored) = self.report(&file.digest).await else {
                 return Ok(false);
             };
-            if let StoredReport::Counted(it) = &*stored {
-                let rank = (it.evidence(), Reverse(it.scanned.or(file.rank.1.0)));
-                scans.push(((part, it.scanner.clone()), rank, Reverse(it.critical())));
-            }
+            let StoredReport::Counted(report) = &*stored else {
+                continue;
+            };
+
+            let newness = Reverse(report.scanned.or(file.created));
+            let rank = (report.evidence(), newness, Reverse(report.critical()));
+            let best = deciding
+                .entry((part, report.scanner.clone()))
+                .or_insert(rank);
+            *best = rank.min(*best);
+
+            let counts = deciding.values().map(|(.., Reverse(count))| *count);
+            row.attached.critical = counts.max().unwrap_or(0);
         }
-        scans.sort();
-        scans.dedup_by(|later, first| later.0 == first.0);
-        row.attached.critical = scans.iter().map(|(.., count)| count.0).max().unwrap_or(0);
         Ok(true)
     }
 }

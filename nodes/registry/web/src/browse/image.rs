@@ -1,25 +1,20 @@
 //! The data of an image's view.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::RegistryError;
 use roadstead_images::Missing;
 use roadstead_oci::{Digest, Manifest, Reference};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
-use tokio::time::timeout;
 
 use super::attachments::Part;
-use super::image_list::ListedImage;
-use super::image_rows::AT_ONCE;
 use super::image_summary::old_format;
 use super::tag_page::freshness;
-use super::tagged_images::TaggedImages;
 use super::{RepositoryReader, WAIT, read_all};
 use crate::about::About;
 use crate::attachment::chart_signature;
 use crate::manifest::{ArtifactKind, PageManifest};
 use crate::text::{NAME, shown};
-use crate::views::image::{ImageContent, PlatformRow, WHOLE_INDEX};
+use crate::views::image::{ImageContent, ParentImage, PlatformRow, WHOLE_INDEX};
 
 /// Images of an index that are shown.
 const PLATFORMS: usize = 64;
@@ -27,8 +22,8 @@ const PLATFORMS: usize = 64;
 /// Tags that are named.
 const TAGS: usize = 100;
 
-/// The newest images among which the index of a platform is looked for.
-const SEARCHED: usize = 200;
+/// Indexes of a platform whose attachments are shown with it.
+const INDEXES: usize = 16;
 
 impl RepositoryReader {
     /// `index` is the image whose view the visitor came from.
@@ -37,6 +32,7 @@ impl RepositoryReader {
 
         reference: &Reference,
         index: Option<&Digest>,
+        shows_untagged: bool,
     ) -> Result<ImageContent, RegistryError> {
         let (mut image, known) =
             tokio::try_join!(Box::pin(self.own_content(reference)), self.known_tags())?;
@@ -65,23 +61,26 @@ impl RepositoryReader {
                 image.subject = image.subject.take().or(named);
             }
         }
-        let mut parent = None;
         if listed.is_none() && matches!(reference, Reference::Digest(_)) {
             let named = tags.and_then(|it| it.subject(&image.digest));
             image.subject = image.subject.take().or_else(|| named.cloned());
-            parent = self.parent(&image.digest, index, tags).await?;
         }
-        let (subjects, candidates) = attachment_places(&image, parent.as_ref());
+
         let freshness = freshness(image.is_large, WAIT);
         let sources = self.attachment_sources(tags, freshness).await;
+        image.parents = Box::pin(self.parents(&image.digest, &sources, image.is_large)).await?;
+        if !shows_untagged {
+            image.parents.hide_untagged();
+        }
+        let indexes = self.read_indexes(&mut image, index).await?;
+
+        let (subjects, candidates) = attachment_places(&image, &indexes);
         let found = self.attachments(&subjects, candidates, (&sources, image.is_large));
         let found = Box::pin(found).await?;
         image.attachments.extend(found.files);
+        image.limits.extend(found.limits);
         (image.unlisted, image.is_incomplete) = (found.unlisted, found.is_incomplete);
-        image.parent = parent.map(|(digest, _)| {
-            let first = tags.and_then(|it| it.images.find(&digest)?.tags.first());
-            first.map_or(Reference::Digest(digest), |it| Reference::Tag(it.1.clone()))
-        });
+
         if image.is_large {
             self.times.refresh(&self.name);
         }
@@ -120,11 +119,20 @@ impl RepositoryReader {
             return Ok(image);
         };
         image.platforms = self.platform_rows(&manifest).await?;
+        if manifest.platforms().count() > PLATFORMS {
+            let all = manifest.platforms().count();
+            let limit = format!("Only the first {PLATFORMS} of {all} platforms are read.");
+            image.limits.push(limit);
+        }
+
         // An index has no configuration, so that of its first platform speaks for it.
         let first = match image.platforms.iter().find(|it| it.size.is_some()) {
             Some(first) => self.page_manifest(&first.digest).await?,
             None => None,
         };
+        image.pulled_as = first
+            .as_ref()
+            .map_or_else(|| manifest.kind.clone(), PageManifest::kind_of_its_index);
         let described = first.as_ref().unwrap_or(&manifest);
         image.config = self.image_config(described).await?;
         image.about = About::new(
@@ -165,85 +173,68 @@ impl RepositoryReader {
         Ok(rows)
     }
 
-    /// Whether a tag is known to lead to the manifest, or to an index that contains it.
-    pub(crate) async fn is_tagged(&self, digest: &Digest) -> Result<bool, RegistryError> {
-        let Some(list) = self.known_tags().await?.list else {
-            return Ok(false);
-        };
-        if list.tags.images.find(digest).is_some() {
-            return Ok(true);
-        }
-        Ok(self.parent(digest, None, Some(&list.tags)).await?.is_some())
-    }
-
-    /// An index that contains the manifest.
-    async fn parent(
+    /// The manifests of the image's parents. `named` is the index whose view the visitor came from: it counts as a parent
+    /// also if it is hidden, or not found yet.
+    async fn read_indexes(
         &self,
-
-        digest: &Digest,
+        image: &mut ImageContent,
         named: Option<&Digest>,
-        tags: Option<&TaggedImages>,
-    ) -> Result<Option<(Digest, PageManifest)>, RegistryError> {
-        let mut index = named.cloned();
-        if let (None, Some(tags)) = (named, tags) {
-            let all = tags.images.all();
-            let newest = &all[..all.len().min(SEARCHED)];
-            let found = timeout(WAIT, self.find_index(digest, newest)).await;
-            index = found.ok().transpose()?.flatten();
+    ) -> Result<Vec<(Digest, PageManifest)>, RegistryError> {
+        let parents = &mut image.parents.images;
+        if let Some(named) = named
+            && parents.iter().all(|parent| parent.digest != *named)
+            && let Some(index) = self.page_manifest(named).await?
+            && index.images.iter().any(|part| part.digest == image.digest)
+        {
+            parents.push(ParentImage {
+                digest: named.clone(),
+                tags: Vec::new(),
+            });
+            image.parents.hidden = image.parents.hidden.saturating_sub(1);
         }
-        let Some(index) = index else { return Ok(None) };
-        let manifest = self.page_manifest(&index).await?;
-        let manifest = manifest.filter(|it| it.images.iter().any(|part| part.digest == *digest));
-        Ok(manifest.map(|it| (index, it)))
-    }
 
-    async fn find_index(
-        &self,
-
-        part: &Digest,
-        images: &[ListedImage],
-    ) -> Result<Option<Digest>, RegistryError> {
-        let reads: Vec<_> = images.iter().map(|it| self.summary(&it.digest)).collect();
-        let mut summaries = stream::iter(reads).buffered(AT_ONCE);
-        for image in images {
-            let summary = summaries.try_next().await?;
-            if summary.is_some_and(|it| it.parts.contains(part)) {
-                return Ok(Some(image.digest.clone()));
-            }
+        let parents = &image.parents.images;
+        if parents.len() > INDEXES {
+            let all = parents.len();
+            let limit = format!("Only the attachments of {INDEXES} of its {all} indexes are read.");
+            image.limits.push(limit);
         }
-        Ok(None)
+
+        let reads = parents.iter().take(INDEXES).map(|parent| async move {
+            let manifest = self.page_manifest(&parent.digest).await?;
+            Ok(manifest.map(|manifest| (parent.digest.clone(), manifest)))
+        });
+        Ok(read_all(reads).await?.into_iter().flatten().collect())
     }
 }
 
 /// The manifests whose attachments the view shows, and the attestations of the build.
 fn attachment_places(
     image: &ImageContent,
-    parent: Option<&(Digest, PageManifest)>,
+    indexes: &[(Digest, PageManifest)],
 ) -> (Vec<Part>, Vec<Part>) {
     let mut subjects = vec![(image.digest.clone(), None)];
-    subjects.extend(
-        image
-            .platforms
-            .iter()
-            .map(|it| (it.digest.clone(), Some(it.platform.clone()))),
-    );
-    let own = image
-        .manifest
-        .as_ref()
-        .filter(|it| it.kind == ArtifactKind::Index);
-    let index = own.or_else(|| parent.map(|(_, it)| it));
-    let links = index
-        .iter()
-        .flat_map(|it| &it.images)
-        .filter(|it| it.is_attestation);
-    let candidates = links.take(PLATFORMS).filter_map(|link| {
-        let subject = subjects
-            .iter()
-            .find(|(it, _)| Some(it) == link.attested.as_ref());
-        (own.is_some() || subject.is_some())
-            .then(|| (link.digest.clone(), subject.and_then(|it| it.1.clone())))
+    let platforms = image.platforms.iter();
+    subjects.extend(platforms.map(|it| (it.digest.clone(), Some(it.platform.clone()))));
+
+    let own = image.manifest.as_ref();
+    let own = own.filter(|it| it.kind == ArtifactKind::Index);
+    let builds: Vec<&PageManifest> = match own {
+        Some(own) => vec![own],
+        None => indexes.iter().map(|(_, index)| index).collect(),
+    };
+
+    let links = builds.iter().flat_map(|index| &index.images);
+    let candidates = links.filter(|link| link.is_attestation).filter_map(|link| {
+        let mut known = subjects.iter();
+        let subject = known.find(|(digest, _)| Some(digest) == link.attested.as_ref());
+        let part = subject.and_then(|(_, part)| part.clone());
+        (own.is_some() || subject.is_some()).then(|| (link.digest.clone(), part))
     });
-    let candidates = candidates.collect();
-    subjects.extend(parent.map(|(it, _)| (it.clone(), Some(WHOLE_INDEX.to_owned()))));
+    let candidates = candidates.take(PLATFORMS).collect();
+
+    let of_index =
+        |(digest, _): &(Digest, PageManifest)| (digest.clone(), Some(WHOLE_INDEX.to_owned()));
+    subjects.extend(indexes.iter().map(of_index));
     (subjects, candidates)
 }

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use roadstead_oci::{Digest, Tag};
 use roadstead_repository::ImageState;
 
+use crate::version::Version;
 use crate::views::marks::{ImageTags, SomeTags};
 use crate::views::repository::ImageOrder;
 
@@ -28,7 +29,7 @@ pub(super) struct ListedImage {
 pub(super) struct ImageList {
     /// Newest first. The other fields have positions in it.
     images: Vec<ListedImage>,
-    /// All tags in one text, for the filter, and where those of each image end.
+    /// All tags in one text of small letters, for the filter, and where those of each image end.
     text: String,
     ends: Vec<usize>,
     by_digest: Vec<usize>,
@@ -36,26 +37,12 @@ pub(super) struct ImageList {
     by_name: OnceLock<Vec<usize>>,
 }
 
-/// `v1.2.3`, `1.2-rc1`. A bare number is none: it may be the beginning of a commit's hash.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version {
-    pub(super) numbers: Vec<u64>,
-    pub(super) is_release: bool,
-}
-
-impl Version {
-    pub(super) fn of(tag: &Tag) -> Option<Self> {
-        let tag = tag.as_str();
-        // Helm writes the plus sign before a build's name as an underscore.
-        let text = tag.split('_').next()?;
-        let (numbers, suffix) = text.split_once('-').unwrap_or((text, ""));
-        let numbers = numbers.strip_prefix('v').unwrap_or(numbers).split('.');
-        let numbers: Vec<u64> = numbers.map(|it| it.parse().ok()).collect::<Option<_>>()?;
-        (numbers.len() > 1 || tag.starts_with('v')).then_some(Self {
-            numbers,
-            is_release: suffix.is_empty(),
-        })
-    }
+/// Capitals do not matter.
+pub(super) fn passes_filter(tag: &str, filter: &str) -> bool {
+    filter.is_empty()
+        || tag
+            .to_ascii_lowercase()
+            .contains(&filter.to_ascii_lowercase())
 }
 
 impl ListedImage {
@@ -72,9 +59,15 @@ impl ListedImage {
 
     /// The first `limit` tags that contain the filter.
     pub(super) fn shown_tags(&self, filter: &str, limit: usize) -> ImageTags {
-        let filter = if self.has_digest(filter) { "" } else { filter };
+        let filter = if self.has_digest(&filter.to_ascii_lowercase()) {
+            ""
+        } else {
+            filter
+        };
         let all = self.tags.iter().map(|(_, tag)| tag);
-        let shown = all.filter(|it| it.as_str().contains(filter)).take(limit);
+        let shown = all
+            .filter(|it| passes_filter(it.as_str(), filter))
+            .take(limit);
         ImageTags {
             blocked: None,
             shown: shown.cloned().collect(),
@@ -111,6 +104,7 @@ impl ImageList {
             }
             ends.push(text.len());
         }
+        text.make_ascii_lowercase();
         text.shrink_to_fit();
         let mut by_digest: Vec<usize> = (0..images.len()).collect();
         by_digest.sort_by_cached_key(|at| images[*at].digest.hex());
@@ -171,9 +165,12 @@ impl ImageList {
         if filter.contains(SEPARATOR) {
             return (found, passes);
         }
+        let filter = &filter.to_ascii_lowercase();
         let by_tag = self.text.match_indices(filter);
         let by_tag = by_tag.map(|(start, _)| self.ends.partition_point(|end| *end <= start));
-        let hex = filter.split_once(':').map_or(filter, |(_, hex)| hex);
+        let hex = filter
+            .split_once(':')
+            .map_or(filter.as_str(), |(_, hex)| hex);
         let by_digest = self.beginning_with(hex);
         for at in by_tag.chain(by_digest.filter(|at| self.images[*at].has_digest(filter))) {
             found += usize::from(!passes[at]);

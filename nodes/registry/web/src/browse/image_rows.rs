@@ -105,6 +105,8 @@ impl RepositoryReader {
                 label: summary.label.clone(),
                 size: summary.size,
                 platforms: summary.platforms.clone(),
+                platform_count: summary.platform_count,
+                has_partial_marks: summary.has_more_parts,
                 attached: summary.carries,
                 untagged: image.untagged,
             })

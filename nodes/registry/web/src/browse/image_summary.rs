@@ -26,6 +26,9 @@ const CONFIG_BYTES: usize = 1 << 20;
 /// Images of an index that are read for its size. Docker's official images have about ten.
 const IMAGES: usize = 16;
 
+/// A row has room for few platforms, and visitors look for these.
+const COMMON_PLATFORMS: [&str; 2] = ["linux/amd64", "linux/arm64"];
+
 /// Bytes of a description.
 const DESCRIPTION: usize = 300;
 
@@ -35,13 +38,16 @@ const INCOMPLETE_FOR: Duration = Duration::from_secs(10);
 /// An image as a row of a list.
 #[derive(Debug, Default)]
 pub(super) struct ImageSummary {
-    /// `None` if the manifest is missing or cannot be read.
+    /// The kind whose clients pull it. `None` if the manifest is missing or cannot be read.
     pub(super) kind: Option<ArtifactKind>,
     pub(super) label: String,
     pub(super) description: Option<String>,
     /// Bytes of the image, or of the largest image of an index.
     pub(super) size: Option<u64>,
+    /// The most common ones first.
     pub(super) platforms: Vec<String>,
+    /// The number of all, of which `platforms` has the first.
+    pub(super) platform_count: usize,
     /// The images of an index.
     pub(super) parts: Vec<Digest>,
     pub(super) has_more_parts: bool,
@@ -124,7 +130,12 @@ impl RepositoryReader {
         let mut is_complete = true;
         let config = if manifest.kind == ArtifactKind::Index {
             let platforms = manifest.platforms().filter_map(|it| it.platform.clone());
-            summary.platforms = platforms.take(IMAGES).collect();
+            summary.platforms = platforms.collect();
+            summary.platforms.sort_by_key(|platform| {
+                !COMMON_PLATFORMS
+                    .iter()
+                    .any(|common| platform.starts_with(common))
+            });
             is_complete = self.add_parts(&manifest, &mut summary).await?;
             None
         } else {
@@ -135,11 +146,15 @@ impl RepositoryReader {
         summary
             .platforms
             .extend(platform.filter(|it| !it.is_empty()));
+        summary.platform_count = summary.platforms.len();
+        summary.platforms.truncate(IMAGES);
+        summary.platforms.shrink_to_fit();
+
         is_complete &= config.is_some()
             || matches!(manifest.kind, ArtifactKind::Index | ArtifactKind::Other(_));
         summary.description = description(&manifest, config.as_ref()).or(summary.description);
         summary.expires = (!is_complete).then(|| Instant::now() + INCOMPLETE_FOR);
-        summary.kind = Some(manifest.kind);
+        summary.kind.get_or_insert(manifest.kind);
         Ok(summary)
     }
 
@@ -167,6 +182,7 @@ impl RepositoryReader {
                 Some(part) => {
                     if summary.size.is_none() {
                         let config = self.image_config(&part).await?;
+                        summary.kind = Some(part.kind_of_its_index());
                         summary.description = description(&part, config.as_ref());
                     }
                     summary.size = summary.size.max(Some(part.size()));

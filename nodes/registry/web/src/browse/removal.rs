@@ -19,8 +19,9 @@ use crate::views::repositories::Amount;
 pub(crate) struct RemovalPlan {
     /// The selected ones that exist.
     pub images: Vec<SelectedImage>,
-    /// All manifests, each before those in it: an interrupted deletion leaves no broken index.
     pub manifests: Vec<Digest>,
+    /// The same, each in an earlier stage than those in it: an interrupted deletion leaves no broken index.
+    pub stages: Vec<Vec<Digest>>,
     /// The tags of all of them.
     pub tags: Vec<Tag>,
     /// A selected manifest that cannot go, and the index that contains it.
@@ -129,12 +130,23 @@ impl RepositoryReader {
             }
         });
         let mut manifests: Vec<Digest> = deleted.iter().map(|id| inventory.digest(*id)).collect();
-        manifests
-            .sort_by_cached_key(|it| (Reverse(read.below(vec![it.clone()]).len()), it.clone()));
+        manifests.sort_unstable();
+
+        // An index or a subject has more manifests below it than any of these has.
+        let mut stages = BTreeMap::<_, Vec<Digest>>::new();
+        for manifest in &manifests {
+            let below = read.below(vec![manifest.clone()]).len();
+            stages
+                .entry(Reverse(below))
+                .or_default()
+                .push(manifest.clone());
+        }
+
         Ok(RemovalPlan {
             images: images.collect(),
             tags: tags_of(&|it| id_of(it).is_some_and(|id| deleted.contains(&id))),
             manifests,
+            stages: stages.into_values().collect(),
             needed,
             known: Arc::clone(&view.tags),
         })

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::RegistryError;
-use roadstead_oci::{Digest, Reference, Tag};
+use roadstead_oci::{Digest, Tag};
 use roadstead_repository::tag_names;
 use roadstead_retention::RetentionPlanner;
 use roadstead_storage_driver::DirectoryEntry;
 use roadstead_tag_rules::subject_of;
 use roadstead_util::Freshness;
 
-use super::image_list::{ImageList, ListedImage};
+use super::image_list::{ImageList, ListedImage, passes_filter};
 use super::tag_times::{TagList, is_fresh};
-use super::tagged_images::{LATEST, TaggedImages};
+use super::tagged_images::TaggedImages;
 use super::{ROWS, RepositoryReader, WAIT, read_all};
+use crate::commands::usable_reference;
 use crate::manifest::ArtifactKind;
 use crate::views::marks::{ImageTags, SomeTags};
 use crate::views::repository::{
@@ -36,7 +37,7 @@ const READ_FOR_ORDER: usize = 2000;
 const DUE_REUSED_FOR: Duration = Duration::from_mins(1);
 
 /// The first name after all tags of attachments that begin with the same algorithm.
-const AFTER_ATTACHMENTS: &str = "sha256-g";
+pub(super) const AFTER_ATTACHMENTS: &str = "sha256-g";
 
 /// The images from which retention removes tags, with these tags.
 pub(crate) type DueTags = HashMap<Digest, Vec<Tag>>;
@@ -276,12 +277,9 @@ impl RepositoryReader {
             }
             let summary = self.summary(&image.digest).await?;
             let kind = summary.kind.clone().unwrap_or(ArtifactKind::Image);
-            // Helm takes only versions.
-            let suits = |tag: &&Tag| kind != ArtifactKind::HelmChart || tag.as_str() != LATEST;
-            let tag = image.tags.iter().map(|(_, tag)| tag).find(suits).cloned();
+            let tags = image.tags.iter().map(|(_, tag)| tag);
             let suggestion = Suggestion {
-                reference: tag
-                    .map_or_else(|| Reference::Digest(image.digest.clone()), Reference::Tag),
+                reference: usable_reference(&kind, tags, &image.digest),
                 description: summary.description.clone(),
                 kind,
             };
@@ -351,7 +349,7 @@ fn image_tags_among(
     let matching = names
         .iter()
         .take(limit)
-        .filter(|it| it.name.contains(filter));
+        .filter(|it| passes_filter(&it.name, filter));
     let tags = matching.filter_map(|it| it.name.parse().ok());
     let tags: Vec<Tag> = tags
         .filter(|it| subject_of(it).is_none())

@@ -7,11 +7,12 @@ use std::time::SystemTime;
 use roadstead_oci::{Digest, Tag};
 use roadstead_tag_rules::subject_of;
 
-use super::image_list::{ImageList, ListedImage, Version};
+use super::image_list::{ImageList, ListedImage};
+use crate::version::Version;
 use crate::views::marks::SomeTags;
 
 /// The tag that clients take if they are given none.
-pub(super) const LATEST: &str = "latest";
+const LATEST: &str = "latest";
 
 /// The newest images among which one to pull is looked for: some may be caches of builds.
 const NEWEST: usize = 5;
@@ -81,7 +82,7 @@ impl TaggedImages {
         }
         for image in &mut images {
             image.tags.sort_by_cached_key(|(_, tag)| {
-                let version = Version::of(tag).map(|it| (it.is_release, it.numbers.len()));
+                let version = Version::of(tag).map(|it| it.rank_as_name());
                 Reverse((tag.as_str() == LATEST, version))
             });
         }
@@ -100,7 +101,10 @@ impl TaggedImages {
         });
         let releases = images().enumerate().filter_map(|(at, image)| {
             Some((
-                image.versions().filter(|it| it.is_release).max()?,
+                image
+                    .versions()
+                    .filter_map(Version::rank_as_release)
+                    .max()?,
                 Reverse(at),
             ))
         });
@@ -188,6 +192,14 @@ mod tests {
                 "v2.10.0",
             ),
             (&["1.0.0_build.1", "0.9.0"], "1.0.0_build.1"),
+            (&["17", "9.6", "16"], "17"),
+            (
+                &["1.27.3-alpine", "1.26.2-alpine", "pr-77"],
+                "1.27.3-alpine",
+            ),
+            (&["20261201.3", "v1.5.0", "v1.4.0"], "v1.5.0"),
+            (&["1.2.0", "1.2.0_amd64", "1.2.0_arm64"], "1.2.0"),
+            (&["1.2.0", "1.3.0-feature-x", "458"], "1.2.0"),
             (&["pr-2", "main", "pr-1"], "pr-1"),
         ] {
             let all = pushed(images);

@@ -1,9 +1,10 @@
-//! Deletions and restorations, which go on without their visitor.
+//! Forms, deletions and restorations, which go on without their visitor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use roadstead_api::Api;
 use roadstead_content::RegistryError;
@@ -19,6 +20,41 @@ pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SHOWN_FOR: Duration = Duration::from_hours(1);
 
 const PROBLEM: &str = "restoration";
+
+/// Runs the work in the request's task, and moves it to the background if the visitor leaves, as the browser does at the
+/// second click of a double click.
+pub(super) async fn even_without_visitor<T: Send + 'static>(
+    api: Arc<Api>,
+    work: BoxFuture<'static, T>,
+) -> T {
+    let mut guard = UnfinishedWork {
+        api,
+        context: LogContext::current(),
+        work: None,
+    };
+    let result = guard.work.insert(work).await;
+    guard.work = None;
+    result
+}
+
+struct UnfinishedWork<T: Send + 'static> {
+    api: Arc<Api>,
+    context: LogContext,
+    work: Option<BoxFuture<'static, T>>,
+}
+
+impl<T: Send + 'static> Drop for UnfinishedWork<T> {
+    fn drop(&mut self) {
+        if let Some(work) = self.work.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && !std::thread::panicking()
+        {
+            let context = std::mem::replace(&mut self.context, LogContext::none());
+            let background = self.api.registry.content.backend.background();
+            background.spawn_on(context.around(work), &runtime);
+        }
+    }
+}
 
 /// Returns the result of the work, or `None` if it is still running. A result that no visitor receives goes to `on_late`.
 pub(super) async fn in_background<T: Send + 'static>(
@@ -101,7 +137,7 @@ impl FailedRestorations {
         let sentence = failures.keys().next().map(|name| {
             format!(
                 "A restoration in the web UI did not finish in {name}, so tags or images are still missing. The log has the reason. \
-                 Press Undo again, or run `roadstead restore {name} --deletions --since DURATION`"
+                 Press Undo under History, or run `roadstead restore {name} --deletions --since DURATION`"
             )
         });
         self.problems

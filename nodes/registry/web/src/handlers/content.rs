@@ -6,6 +6,7 @@ use std::time::Duration;
 use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::{Name, Reference};
 
+use super::history::deleted_names;
 use super::{PageError, Visit, Web};
 use crate::render;
 use crate::search_query::SearchQuery;
@@ -22,8 +23,8 @@ pub(super) async fn repositories(
 ) -> Result<String, PageError> {
     let shown = visit.viewer();
     let browser = &web.browser;
-    let search = visit.parameter("q").replace('+', " ");
-    let search = search.trim();
+    let search = visit.typed("q");
+    let search = search.as_str();
     let after = visit.parameter("after");
     let may_pull = |name: &Name| shown.may_read(Some(name));
     let query = SearchQuery::parse(search, &visit.frame.host);
@@ -46,6 +47,12 @@ pub(super) async fn repositories(
     if is_empty && is_over && visit.request.user().is_none() && visit.frame.has_login {
         return Err(PageError::LoginNeeded);
     }
+
+    let mut deleted = Vec::new();
+    if is_empty && is_over && !query.name.is_empty() {
+        deleted = Box::pin(deleted_names(visit, web, &query)).await.0;
+    }
+
     let usage = browser.sizes(SIZES_WITHIN).await.unwrap_or_default();
     let (open, closed) = list.repositories.drain(..).partition::<Vec<_>, _>(may_pull);
     let mut groups = BTreeMap::<_, RepositoryGroup>::new();
@@ -63,6 +70,7 @@ pub(super) async fn repositories(
         namespace: namespace.cloned(),
         search: search.to_owned(),
         groups,
+        deleted,
         is_first: after.is_empty(),
         lacks_image: query.wants_image() && !list.has_images(),
         list,

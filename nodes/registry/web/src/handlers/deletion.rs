@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http::StatusCode;
-use roadstead_api::error;
 use roadstead_content::{Cause, RegistryError};
-use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_util::{ITEMS_AT_ONCE, run_side_by_side};
 use tokio::time::timeout;
 
 use super::background::in_background;
 use super::form::Form;
+use super::submission::question;
 use super::{PageError, PageResult, Visit, Web, page};
 use crate::browse::removal::RemovalPlan;
 use crate::views::deletion::{
@@ -33,23 +32,31 @@ const NAMED: usize = 20;
 /// Tags in one question: its form must stay below the limit of forms.
 const ASKED: usize = 250;
 
-pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
-    let form = Form::read(visit, body).await?;
+/// The repository that the form names, if the visitor may delete from it.
+pub(super) fn permit(visit: &Visit, form: &Form) -> Result<Name, PageError> {
     let name = form.field("name").parse::<Name>();
     let name = name.map_err(|_malformed| PageError::not_found())?;
     visit.check_pull(&name)?;
     if !visit.may_delete(&name) {
         let text = "You may not delete from this repository, or deletion is off.";
-        return Err(refused("Nothing was deleted", text));
+        return Err(refused("Deletion refused", text));
     }
-    if !visit.backend().lease.is_held() {
-        return Ok(error::no_lease());
-    }
+    Ok(name)
+}
+
+pub(super) async fn answer(visit: &Visit, web: &Web, name: Name, form: &Form) -> PageResult {
+    visit.check_writable()?;
     if form.field("what") == "images" {
-        return delete_images(visit, web, name, &form).await;
+        return delete_images(visit, web, name, form).await;
     }
     let is_sure = form.field("sure") == "yes";
     if form.field("what") == "repository" {
+        if !web.browser.is_repository(&name).await? {
+            return Err(already_deleted(&format!(
+                "The repository {name} no longer exists."
+            )));
+        }
+
         let mut confirmation = repository_question(visit, web, name.clone()).await?;
         // The fingerprint of the tags that the question showed. A script may leave it out.
         let named = form.field("named");
@@ -58,10 +65,10 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         return if is_sure && !confirmation.has_changed {
             run_deletion(visit, web, name, DeletionTarget::Repository).await
         } else {
-            Ok(page(&confirmation))
+            Ok(question(&confirmation))
         };
     }
-    let (tags, has_more) = selected_tags(web, &name, &form).await?;
+    let (tags, has_more) = selected_tags(web, &name, form).await?;
     let named: Vec<Tag> = tags.iter().map(|it| it.tag.clone()).collect();
     let immutable = immutable_among(visit, &name, &named)?;
     if is_sure {
@@ -71,7 +78,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         counted: tags.len(),
         more: has_more,
     };
-    Ok(page(&DeletionQuestion {
+    Ok(question(&DeletionQuestion {
         frame: &visit.frame,
         name,
         tags,
@@ -99,13 +106,21 @@ fn outcome(visit: &Visit, name: Name) -> DeletionAnswer<'_> {
         frame: &visit.frame,
         journal: &visit.content().backend.journal,
         may_undo: visit.may_restore(&name),
+        key: visit.request.id.to_string(),
         name,
         deleted: Vec::new(),
+        absent: Vec::new(),
+        interruption: None,
         failed: Vec::new(),
         images: 0,
         is_whole: false,
         continues: false,
     }
+}
+
+fn already_deleted(fact: &str) -> PageError {
+    let text = format!("{fact} The history lists its deletions, and can undo them.");
+    PageError::conflict("Already deleted", text)
 }
 
 fn refused(title: &'static str, text: &str) -> PageError {
@@ -138,6 +153,11 @@ async fn selected_tags(
         tags = found.ok_or(RegistryError::Busy(
             "the tags of the repository are being read",
         ))?;
+        if tags.is_empty() {
+            return Err(already_deleted(
+                "The selected images no longer have these tags.",
+            ));
+        }
         has_more = tags.len() > ASKED;
         tags.truncate(ASKED);
     }
@@ -202,8 +222,7 @@ async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag
         match deleted {
             Ok(true) => view.deleted.push(tag),
             Ok(false) => view.failed.push((tag, "points to another image by now")),
-            // Another visitor was faster.
-            Err(RegistryError::ManifestUnknown { .. }) => {}
+            Err(RegistryError::ManifestUnknown { .. }) => view.absent.push(tag),
             Err(error) => {
                 tracing::warn!(%name, %tag, %error, "could not delete a tag");
                 view.failed.push((tag, "the registry is busy: try again"));
@@ -233,9 +252,25 @@ async fn run_deletion(visit: &Visit, web: &Web, name: Name, target: DeletionTarg
     };
     let ended = in_background(&visit.api, Box::pin(deletion.run()), on_late).await?;
 
-    view.continues = ended.transpose()?.is_none();
+    // After a failure, too, a part may be deleted.
+    view.continues = ended.is_none();
+    view.interruption = ended.and_then(Result::err).map(|error| {
+        tracing::warn!(%error, repository = %view.name, "a deletion in the web UI did not finish");
+        reason_for_visitor(&error)
+    });
     view.may_undo &= can_be_stopped || !view.continues;
     Ok(page(&view))
+}
+
+/// An error of the storage may name its addresses and paths.
+fn reason_for_visitor(error: &RegistryError) -> String {
+    match error {
+        RegistryError::Store(_) | RegistryError::Metadata(_) => {
+            "the storage or the metadata service has failed; the registry's log has the reason"
+                .to_owned()
+        }
+        other => other.to_string(),
+    }
 }
 
 /// Deletes images by digest, with the platforms and attachments that nothing else needs.
@@ -244,7 +279,7 @@ async fn delete_images(visit: &Visit, web: &Web, name: Name, form: &Form) -> Pag
     let immutable = immutable_among(visit, &name, &plan.tags)?;
     let (is_sure, fingerprint) = (form.field("sure") == "yes", plan.fingerprint());
     if !is_sure || form.field("named") != fingerprint.as_str() {
-        let question = ImageDeletionQuestion {
+        let confirmation = ImageDeletionQuestion {
             frame: &visit.frame,
             name,
             parts: plan.manifests.len().saturating_sub(plan.images.len()),
@@ -253,7 +288,7 @@ async fn delete_images(visit: &Visit, web: &Web, name: Name, form: &Form) -> Pag
             fingerprint,
             has_changed: is_sure,
         };
-        return Ok(page(&question));
+        return Ok(question(&confirmation));
     }
     run_deletion(visit, web, name, DeletionTarget::Images(plan)).await
 }
@@ -281,7 +316,7 @@ async fn plan(web: &Web, name: &Name, form: &Form) -> Result<RemovalPlan, PageEr
         )));
     }
     if plan.images.is_empty() {
-        return Err(conflict(
+        return Err(already_deleted(
             "The repository no longer has the selected images.",
         ));
     }

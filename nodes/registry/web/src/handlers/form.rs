@@ -12,6 +12,7 @@ use roadstead_api::{Api, ApiRequest, Query, read_form};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_util::unix_seconds;
 use sha2::Sha256;
+use uuid::Uuid;
 
 use super::{PageError, Visit};
 
@@ -27,23 +28,77 @@ const LIFETIME: Duration = Duration::from_hours(12);
 /// Sent by browsers over TLS and to this machine (Fetch Metadata Request Headers).
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+const DAY_SECONDS: u64 = 86_400;
+
+const STALE: &str = "The page was open for too long, or you logged in or out since, so this attempt had no effect. Open \
+                     the page again to see the present state.";
+
 /// The fields of a form from this page.
 pub(super) struct Form(Query);
 
+/// The id of the page that had a form: its day, counted from 1970, and a random text. Only the browser keeps it.
+#[derive(Debug, derive_more::Display)]
+#[display("{day}-{random}")]
+pub(super) struct FormId {
+    pub(super) day: u64,
+    random: String,
+}
+
+impl FormId {
+    pub(super) fn new(api: &Api) -> Self {
+        Self {
+            day: today(api),
+            random: Uuid::new_v4().simple().to_string(),
+        }
+    }
+}
+
+pub(super) fn today(api: &Api) -> u64 {
+    now(api) / DAY_SECONDS
+}
+
+pub(super) fn stale() -> PageError {
+    PageError::forbidden("Please try again", STALE)
+}
+
 impl Form {
+    /// Check [`is_for`](Self::is_for) before acting on it.
     pub(super) async fn read(visit: &Visit, body: Incoming) -> Result<Self, PageError> {
-        let refused = |text: &str| PageError::forbidden("Please try again", text);
         if !is_same_origin(visit) {
-            return Err(refused(&other_site(&visit.request)));
+            let text = other_site(&visit.request);
+            return Err(PageError::forbidden("Please try again", text));
         }
-        let fields = read_form(body, FORM_BYTES).await?;
-        let token = fields.get("token").unwrap_or_default();
-        if !is_valid(&visit.api, visit.request.user(), token) {
-            return Err(refused(
-                "The page was open for too long, or you logged in or out since. Go back and reload it.",
-            ));
-        }
-        Ok(Self(fields))
+        Ok(Self(read_form(body, FORM_BYTES).await?))
+    }
+
+    /// Whether the registry has lately given the form to this user, or with `None` to an anonymous visitor.
+    pub(super) fn is_for(&self, api: &Api, user: Option<&str>) -> bool {
+        is_valid(api, user, self.field("token"))
+    }
+
+    /// `None` if the id is malformed, or so old that its receipts may be gone.
+    pub(super) fn id(&self, api: &Api) -> Option<FormId> {
+        let id = match self.field("form") {
+            // The pages of earlier releases have no id. Their token is secret, too, and changes each second.
+            "" => FormId {
+                day: parse_token(self.field("token"))?.0 / DAY_SECONDS,
+                random: self.field("token").to_owned(),
+            },
+            text => {
+                let (day, random) = text.split_once('-')?;
+                FormId {
+                    day: day.parse().ok()?,
+                    random: random.to_owned(),
+                }
+            }
+        };
+        (id.day.abs_diff(today(api)) <= 1).then_some(id)
+    }
+
+    /// The names and values that say what the visitor asks for.
+    pub(super) fn request(&self) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self.0.pairs();
+        pairs.filter(|(name, _)| !matches!(*name, "token" | "form"))
     }
 
     /// The first value of a field; empty without one.
@@ -98,15 +153,20 @@ pub(super) fn form_token(api: &Api, user: Option<&str>) -> String {
     URL_SAFE_NO_PAD.encode([&expires.to_be_bytes()[..], &mac].concat())
 }
 
+/// The time at which a token expires, and its signature.
+fn parse_token(token: &str) -> Option<(u64, Vec<u8>)> {
+    let decoded = URL_SAFE_NO_PAD.decode(token).ok()?;
+    let (expires, mac) = decoded.split_first_chunk()?;
+    Some((u64::from_be_bytes(*expires), mac.to_vec()))
+}
+
 fn is_valid(api: &Api, user: Option<&str>, token: &str) -> bool {
-    let decoded = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
-    let Some((expires, mac)) = decoded.split_first_chunk() else {
+    let Some((expires, mac)) = parse_token(token) else {
         return false;
     };
-    let expires = u64::from_be_bytes(*expires);
     let keys = api.registry.content.backend.keys().keys_for(KEY);
     let mut keys = keys.iter();
-    now(api) < expires && keys.any(|key| signature(key, user, expires).verify_slice(mac).is_ok())
+    now(api) < expires && keys.any(|key| signature(key, user, expires).verify_slice(&mac).is_ok())
 }
 
 fn signature(key: &[u8], user: Option<&str>, expires: u64) -> Hmac<Sha256> {

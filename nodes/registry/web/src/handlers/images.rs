@@ -1,26 +1,29 @@
-//! The views of a repository and of an image, and the download of their files.
+//! The views of a repository and of an image.
 
-use axum::response::IntoResponse as _;
-use http::header;
+use std::time::Duration;
+
+use http::StatusCode;
 use roadstead_content::RegistryError;
 use roadstead_images::{BlockedContent, ChangeFilter, HistoryQuery};
-use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_retention::RunningDeletion;
+use roadstead_oci::{Digest, Name, Reference};
+use tokio::time::timeout;
 
-use super::{NO_SNIFF, PageError, PageResult, Visit, Web};
+use super::history::{failed_restoration, undoable_deletions};
+use super::{PageError, Visit, Web, form};
 use crate::browse::{ROWS, RepositoryReader, TagQuery};
 use crate::render;
-use crate::text::file_name;
+use crate::search_query::{is_digest, tag_filter};
 use crate::views::blocked_image::BlockedImageView;
-use crate::views::history::HistoryView;
-use crate::views::image::{ImageContent, ImageView};
+use crate::views::image::{ImageContent, ImagePast, ImageView};
 use crate::views::repository::{ImageOrder, ImageSet, RepositoryView};
+
+/// The date of an untagged image takes all of its repository. The page does without it after this time.
+const PAST_WITHIN: Duration = Duration::from_secs(5);
 
 /// The images of a repository.
 pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<String, PageError> {
     let (browser, reader) = (&web.browser, web.browser.reader(name));
-    // A form sends spaces as plus signs, which no tag has.
-    let filter = visit.parameter("tag").trim_matches([' ', '+']);
+    let filter = &tag_filter(&visit.typed("tag"));
     let shows_untagged = visit.shows_untagged(name);
     let set = match ImageSet::parse(visit.parameter("show")) {
         ImageSet::Untagged if !shows_untagged => ImageSet::Tagged,
@@ -45,12 +48,22 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
         Ok::<_, RegistryError>(Some(Box::pin(reader.tag_page(&query)).await?))
     };
     let (has_children, page) = tokio::try_join!(browser.has_children(name, &shown), reading)?;
+    if page.is_none() && is_allowed && shows_untagged {
+        refuse_deleted(visit, name).await?;
+    }
     // The name may be that of a namespace, whose path has a slash at its end.
     if page.is_none() && has_children {
         return Err(PageError::Elsewhere(format!("/{name}/")));
     }
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
+
+    // The digest may be that of a platform or a layer, which have no rows.
+    if page.rows.is_empty() && query.from == 0 && is_digest(filter) {
+        let search = form::encode(&format!("{name}@{filter}"));
+        return Err(PageError::Elsewhere(format!("/?q={search}")));
+    }
+
     let list = (page.set == ImageSet::Untagged, page.is_large);
     let planner = visit.api.registry.retention.planner();
     page.lacks_marks |= !reader
@@ -59,7 +72,7 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
     Ok(render(&RepositoryView {
         frame: &visit.frame,
         name: name.clone(),
-        filter: filter.to_owned(),
+        filter: filter.clone(),
         page,
         rows: ROWS,
         has_children,
@@ -68,6 +81,19 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
         mirror: origin(visit, name),
         may_delete: visit.may_delete(name),
     }))
+}
+
+/// Says so if a repository that does not exist can be restored.
+async fn refuse_deleted(visit: &Visit, name: &Name) -> Result<(), PageError> {
+    if undoable_deletions(visit, name, None)
+        .await?
+        .deletions
+        .is_empty()
+    {
+        return Ok(());
+    }
+    let text = format!("The repository {name} was deleted. Its history can undo that.");
+    Err(PageError::Refused(StatusCode::NOT_FOUND, "Deleted", text))
 }
 
 pub(super) async fn image(
@@ -79,7 +105,8 @@ pub(super) async fn image(
     visit.check_pull(name)?;
     let index = visit.parameter("in").parse().ok();
     let reader = web.browser.reader(name);
-    let mut image = Box::pin(reader.image(reference, index.as_ref())).await?;
+    let shows_untagged = visit.shows_untagged(name);
+    let mut image = Box::pin(reader.image(reference, index.as_ref(), shows_untagged)).await?;
     if let Some(blocked) = blocked(&reader, &image).await? {
         return Ok(render(&BlockedImageView {
             frame: &visit.frame,
@@ -87,7 +114,7 @@ pub(super) async fn image(
             reference,
             digest: &image.digest,
             blocked,
-            may_delete: visit.may_delete(name) && image.parent.is_none(),
+            may_delete: visit.may_delete(name) && !image.parents.exist(),
         }));
     }
     for attachment in &mut image.attachments {
@@ -102,7 +129,14 @@ pub(super) async fn image(
     reader
         .mark_due(planner.as_ref(), list, vec![(&image.digest, tags)])
         .await;
+
+    let mut past = None;
+    if shows_untagged && image.tags.all == 0 && image.subject.is_none() && !image.parents.has_tag()
+    {
+        past = Some(Box::pin(past_of(visit, name, &image.digest)).await?);
+    }
     Ok(render(&ImageView {
+        past,
         frame: &visit.frame,
         name: name.clone(),
         reference: reference.clone(),
@@ -110,6 +144,33 @@ pub(super) async fn image(
         mirror: origin(visit, name),
         may_delete: visit.may_delete(name),
     }))
+}
+
+async fn past_of(visit: &Visit, name: &Name, digest: &Digest) -> Result<ImagePast, RegistryError> {
+    let query = HistoryQuery {
+        filter: ChangeFilter::default(),
+        name,
+        only: Some(Reference::Digest(digest.clone())),
+        from: 0,
+        rows: ROWS,
+        is_grouped: false,
+    };
+    let reading = visit.content().image_reader().history(&query);
+    let Ok(page) = timeout(PAST_WITHIN, Box::pin(reading)).await else {
+        return Ok(ImagePast::default());
+    };
+    let page = page?;
+
+    let mut former_tags = Vec::new();
+    for tag in page.rows.iter().filter_map(|row| row.change.tag()) {
+        if !former_tags.contains(tag) {
+            former_tags.push(tag.clone());
+        }
+    }
+    Ok(ImagePast {
+        fate: page.fate,
+        former_tags,
+    })
 }
 
 /// Why the image is blocked, or the one that it is attached to. For cosign's attachments, only the tag names that image.
@@ -135,90 +196,4 @@ fn origin(visit: &Visit, name: &Name) -> Option<String> {
     let mirror = mirrors.max_by_key(|it| it.prefix.as_ref().map(|it| it.as_str().len()))?;
     let address = visit.frame.shows_status.then_some(&mirror.remote_url);
     Some(address.map_or_else(|| "another registry".to_owned(), ToString::to_string))
-}
-
-/// Sends a stored blob as a file that a browser saves and never shows: its bytes are a client's, and the origin is that
-/// of the session. A redirect would leave the headers to the bucket.
-pub(super) async fn download(visit: &Visit, web: &Web, name: &Name, digest: &Digest) -> PageResult {
-    visit.check_pull(name)?;
-    let content = visit.content();
-    let found = content.blobs.find(name, digest).await?;
-
-    // A link of an old registry may name the content by another digest.
-    for blob in [digest, &found.digest] {
-        content.backend.rules().blocked.check(name, blob)?;
-        Box::pin(content.withheld.check(name, blob)).await?;
-    }
-    if let Ok(manifest) = visit.parameter("in").parse::<Digest>() {
-        content.backend.rules().blocked.check(name, &manifest)?;
-        if let Some(blocked) = web.browser.reader(name).blocked(&manifest).await? {
-            return Err(RegistryError::from(blocked).into());
-        }
-    }
-
-    let opened = content.blobs.open(name, found).await?;
-    let size = opened.size;
-    visit
-        .api
-        .notify_blob_pulled(&visit.request, name, digest, size);
-    let opened = (!visit.request.is_head()).then_some(opened);
-    let mut response = roadstead_api::blob_response(roadstead_oci::ByteRange::Whole, size, opened)?;
-    response.headers_mut().remove(header::ACCEPT_RANGES);
-    let file = file_name(visit.parameter("as"));
-    let attachment = format!("attachment; filename=\"{file}\"");
-    let policy = "sandbox; default-src 'none'";
-    let headers = [
-        (header::CONTENT_DISPOSITION, attachment.as_str()),
-        (header::CONTENT_SECURITY_POLICY, policy),
-        (header::CACHE_CONTROL, "no-store"),
-        (NO_SNIFF, "nosniff"),
-    ];
-    Ok((headers, response).into_response())
-}
-
-/// The history of a tag or repository.
-pub(super) async fn history(
-    visit: &Visit,
-    web: &Web,
-    name: &Name,
-    tag: Option<&Tag>,
-) -> Result<String, PageError> {
-    visit.check_pull(name)?;
-    let query = HistoryQuery {
-        filter: ChangeFilter::default(),
-        name,
-        only: tag.cloned().map(Reference::Tag),
-        from: visit.parameter("from").parse().unwrap_or(0),
-        rows: ROWS,
-        is_grouped: true,
-    };
-    let mut page = Box::pin(visit.api.registry.content.image_reader().history(&query)).await?;
-    if !visit.shows_untagged(name) {
-        page.hide_former_images();
-    }
-
-    // "Restore all" has to reach the removals that are still to come.
-    let retention = &visit.api.registry.retention;
-    if let Some(times) = &mut page.emptied
-        && !retention.running_deletions(name).await?.is_empty()
-    {
-        *times = *times.start()..=RunningDeletion::NO_END;
-    }
-
-    Ok(render(&HistoryView {
-        failed_restoration: failed_restoration(visit, web, name),
-        frame: &visit.frame,
-        name,
-        tag,
-        shows_actors: visit.shows_actors(name),
-        may_restore: visit.may_restore(name),
-        is_first: query.from == 0,
-        page,
-    }))
-}
-
-/// The reason may name former digests.
-fn failed_restoration(visit: &Visit, web: &Web, name: &Name) -> Option<String> {
-    let reason = web.failed_restorations.reason(name);
-    reason.filter(|_| visit.shows_untagged(name))
 }

@@ -1,39 +1,37 @@
 //! The buttons Undo and Restore. Like a push, a restoration needs no leader.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use roadstead_admin::{RestoreSelection, RetentionReply};
-use roadstead_api::error;
 use roadstead_content::{Cause, Origin, RegistryError, RepeatedChange};
-use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_retention::Retention;
 
 use super::background::{FailedRestorations, in_background};
 use super::form::Form;
-use super::{PageError, PageResult, Visit, Web, message, redirect};
-use crate::format::plain;
-use crate::views::history::RestoreQuestion;
+use super::submission::question;
+use super::{PageError, PageResult, Visit, Web, html_response, message, redirect};
+use crate::render;
+use crate::views::restoration::{RestorationReport, RestorationView, RestoreQuestion};
 
-/// Failures that the page names.
-const NAMED: usize = 5;
-
-pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
-    let form = Form::read(visit, body).await?;
-    let name = form.field("name").parse::<Name>().ok();
-    let (name, selection) = name
-        .zip(selection(&form))
-        .ok_or_else(PageError::not_found)?;
+/// The repository that the form names, if the visitor may restore its images.
+pub(super) fn permit(visit: &Visit, form: &Form) -> Result<Name, PageError> {
+    let name = form.field("name").parse::<Name>();
+    let name = name.map_err(|_malformed| PageError::not_found())?;
     visit.check_pull(&name)?;
     if !visit.may_restore(&name) {
         let text = "You may not push to this repository, or it is read-only.";
-        return Err(PageError::forbidden("Not restored", text));
+        return Err(PageError::forbidden("Restoration refused", text));
     }
-    if !visit.backend().lease.is_held() {
-        return Ok(error::no_lease());
-    }
+    Ok(name)
+}
+
+pub(super) async fn answer(visit: &Visit, web: &Web, name: Name, form: &Form) -> PageResult {
+    let selection = selection(form).ok_or_else(PageError::not_found)?;
+    visit.check_writable()?;
 
     // It asks again if the tag has moved since the question.
     if let RestoreSelection::Tag(tag, Some(restored)) = &selection
@@ -41,14 +39,14 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         && present != restored
         && form.field("replaces") != present.as_str()
     {
-        let question = RestoreQuestion {
+        let confirmation = RestoreQuestion {
             frame: &visit.frame,
             name: &name,
             tag,
             present,
             restored,
         };
-        return Ok(super::page(&question));
+        return Ok(question(&confirmation));
     }
 
     let tags = &visit.content().tags;
@@ -61,19 +59,31 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
     let work = Box::pin(async move { running.run(&selection).await });
     let on_late = move |result| restoration.report_late(result);
 
-    match in_background(&visit.api, work, on_late).await? {
-        Some(Ok(())) => Ok(redirect(&visit.frame, &page)),
-        None => {
-            let text = "The restoration continues. If it fails, the repository's History and Status say so.";
-            Ok(message(&visit.frame, StatusCode::OK, "Restoring", text))
+    let Some(report) = in_background(&visit.api, work, on_late).await? else {
+        let text =
+            "The restoration continues. If it fails, the repository's History and Status say so.";
+        return Ok(message(&visit.frame, StatusCode::OK, "Restoring", text));
+    };
+    report_page(visit, &report?, &page)
+}
+
+/// Leads to `restored`, a path below `/ui`, if all is restored. Otherwise it names what is not.
+pub(super) fn report_page(visit: &Visit, report: &RestorationReport, restored: &str) -> PageResult {
+    let status = match (report.restored, report.is_complete()) {
+        (0, true) => {
+            let text = "The tags or images exist again, or the history no longer has this change.";
+            return Err(PageError::conflict("Nothing to restore", text));
         }
-        Some(Err(NotRestored::NothingLost)) => {
-            let text = "The tags or images exist again.";
-            Err(PageError::conflict("Not restored", text))
-        }
-        Some(Err(NotRestored::Images(text))) => Err(PageError::conflict("Not restored", text)),
-        Some(Err(NotRestored::Failed(error))) => Err(error.into()),
-    }
+        (_, true) => return Ok(redirect(&visit.frame, restored)),
+        (0, false) => StatusCode::CONFLICT,
+        (_, false) => StatusCode::OK,
+    };
+
+    let frame = &visit.frame;
+    Ok(html_response(
+        status,
+        render(&RestorationView { frame, report }),
+    ))
 }
 
 /// Restores in one repository, in a visitor's name.
@@ -82,13 +92,6 @@ pub(super) struct Restoration {
     name: Name,
     origin: Origin,
     failures: Arc<FailedRestorations>,
-}
-
-pub(super) enum NotRestored {
-    NothingLost,
-    /// The first images that could not be restored, with the reasons.
-    Images(String),
-    Failed(RegistryError),
 }
 
 impl Restoration {
@@ -105,46 +108,47 @@ impl Restoration {
         }
     }
 
-    pub(super) async fn run(&self, selection: &RestoreSelection) -> Result<(), NotRestored> {
-        let (failed, failures) = mpsc::sync_channel(NAMED);
-        let print = &|reply: RetentionReply| {
-            if matches!(&reply, RetentionReply::Image(it) if it.error.is_some()) {
-                let _or_full = failed.try_send(format!("{reply}. "));
-            }
+    pub(super) async fn run(
+        &self,
+        selection: &RestoreSelection,
+    ) -> Result<RestorationReport, RegistryError> {
+        let report = Mutex::new(RestorationReport::default());
+        let print = &|reply| match reply {
+            RetentionReply::NotRestored(tag, reason) => report.lock().add_skipped(&tag, &reason),
+            RetentionReply::Image(image) => report.lock().add(&image),
+            _ => {}
         };
         let selected = (&self.name, selection);
         let restoring = self
             .retention
             .undo(selected, self.origin.clone(), false, print);
 
-        let result = match Box::pin(restoring).await {
-            Ok(()) => Ok(()),
-            Err(RegistryError::Unsupported(_)) => {
-                let text = failures.try_iter().reduce(|all, next| all + &next);
-                Err(text.map_or(NotRestored::NothingLost, |text| {
-                    NotRestored::Images(plain(&text))
-                }))
-            }
-            Err(error) => Err(NotRestored::Failed(error)),
-        };
+        // The report tells what was selected, and what has failed.
+        match Box::pin(restoring).await {
+            Ok(()) | Err(RegistryError::Unsupported(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let report = report.into_inner();
 
         // A single image that returns says nothing about the others.
         let is_single = matches!(
             selection,
             RestoreSelection::Tag(..) | RestoreSelection::Digest(_)
         );
-        if !is_single && matches!(result, Ok(()) | Err(NotRestored::NothingLost)) {
+        if !is_single && report.first_failure.is_none() {
             self.failures.remove(&self.name);
         }
-        result
+        Ok(report)
     }
 
     /// Makes a failure known that no visitor has waited for.
-    pub(super) fn report_late(&self, result: Result<(), NotRestored>) {
-        match result {
-            Ok(()) | Err(NotRestored::NothingLost) => {}
-            Err(NotRestored::Images(text)) => self.failures.add(&self.name, text),
-            Err(NotRestored::Failed(error)) => self.failures.add(&self.name, error.to_string()),
+    pub(super) fn report_late(&self, result: Result<RestorationReport, RegistryError>) {
+        let failure = match result {
+            Ok(report) => report.first_failure,
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(reason) = failure {
+            self.failures.add(&self.name, reason);
         }
     }
 }
@@ -152,12 +156,11 @@ impl Restoration {
 fn selection(form: &Form) -> Option<RestoreSelection> {
     let time = |field| form.field(field).parse().ok().map(Timestamp);
     let (tag, digest) = (form.field("tag").parse(), form.field("digest").parse());
-    Some(match (tag, digest) {
-        (Ok(tag), Ok(digest)) => RestoreSelection::Tag(tag, Some(digest)),
-        (_, Ok(digest)) => RestoreSelection::Digest(digest),
-        _ if form.field("by") == "anyone" => {
-            RestoreSelection::Deletions(time("from")?..=time("to")?)
-        }
-        _ => RestoreSelection::WebDeletion(time("from")?..=time("to")?),
+    Some(match (tag, digest, form.field("deletion")) {
+        (Ok(tag), Ok(digest), _) => RestoreSelection::Tag(tag, Some(digest)),
+        (_, Ok(digest), _) => RestoreSelection::Digest(digest),
+        // The pages of earlier releases send only the times.
+        (_, _, "") => RestoreSelection::Deletions(time("from")?..=time("to")?),
+        (_, _, key) => RestoreSelection::Deletion(time("from")?..=time("to")?, key.to_owned()),
     })
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use roadstead_admin::{
-    AdminCommand, AdminError, AdminReply, Envelope, Requester, RetentionCommand, StopReason,
-    TagSelection,
+    AdminCommand, AdminError, AdminReply, Envelope, Requester, RetentionCommand, RetentionReply,
+    StopReason, TagSelection,
 };
-use roadstead_api::{ApiRequest, Viewer, error};
+use roadstead_api::{ApiRequest, Viewer};
 use roadstead_auth::overlap;
 use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
-use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Unavailable;
 use roadstead_retention::{RepositoryDecisions, Retention, RetentionPlanner, TagCount};
 use roadstead_util::LogContext;
@@ -19,10 +19,13 @@ use tokio::time::timeout;
 
 use super::background::ANSWER_WITHIN;
 use super::form::Form;
-use super::{PageError, PageResult, Visit, Web, message, page, redirect};
+use super::restore::report_page;
+use super::submission::question;
+use super::{PageError, PageResult, Visit, Web, message};
 use crate::browse::ROWS;
 use crate::format::plain;
 use crate::render;
+use crate::views::restoration::RestorationReport;
 use crate::views::retention::{
     DecisionList, DecisionRow, RetentionOutlook, RetentionQuestion, RetentionSchedule,
     RetentionView,
@@ -125,30 +128,13 @@ fn shown_differences(visit: &Visit, mut differences: Vec<String>) -> Vec<String>
 }
 
 /// Restores a tag, or asks for the confirmation of a run, or runs.
-pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
-    let form = Form::read(visit, body).await?;
-    if visit.backend().is_read_only() {
-        return Ok(error::read_only());
-    }
-    if !visit.backend().lease.is_held() {
-        return Ok(error::no_lease());
-    }
-    let retention = visit.retention();
+pub(super) async fn answer(visit: &Visit, web: &Web, form: &Form) -> PageResult {
+    visit.check_writable()?;
     if let Ok(tag) = form.field("restore").parse::<TagSelection>() {
-        visit.check_pull(&tag.repository)?;
-        let administered = visit.frame.administered.as_ref();
-        if administered.is_some_and(|patterns| !patterns.has(&tag.repository)) {
-            return Err(PageError::Hidden);
-        }
-
-        // Like a push, this needs no leader.
-        let command = RetentionCommand::Restore(vec![tag]);
-        let restoring = retention.carry_out(&command, &drop);
-        requester(&visit.request).acting(restoring).await?;
-        forget_counts(web);
-        let image = format!("/{}", form.field("restore"));
-        return Ok(redirect(&visit.frame, &image));
+        return restore(visit, web, tag).await;
     }
+
+    let retention = visit.retention();
     if let Some(text) = doubt(visit) {
         return Err(PageError::conflict("Retention", text));
     }
@@ -162,7 +148,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
     if !confirmed.is_ok_and(|named| to_remove.total() <= named) {
         let policy = visit.api.registry.policy();
         let undo = policy.retention.as_ref().map_or_default(|it| it.undo);
-        let question = RetentionQuestion {
+        let confirmation = RetentionQuestion {
             frame: &visit.frame,
             all,
             to_remove,
@@ -170,7 +156,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
             settings: retention.fingerprint().to_string(),
             warnings: [counted.warnings, counted.unmatched].concat(),
         };
-        return Ok(page(&question));
+        return Ok(question(&confirmation));
     }
 
     // The visitor has seen the warning about such a repository.
@@ -180,6 +166,34 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         RetentionCommand::Run(retention.fingerprint())
     };
     run(visit, web, command).await
+}
+
+/// Like a push, this needs no leader.
+async fn restore(visit: &Visit, web: &Web, tag: TagSelection) -> PageResult {
+    visit.check_pull(&tag.repository)?;
+    let administered = visit.frame.administered.as_ref();
+    if administered.is_some_and(|patterns| !patterns.has(&tag.repository)) {
+        return Err(PageError::Hidden);
+    }
+
+    let report = Mutex::new(RestorationReport::default());
+    let print = &|reply| match reply {
+        RetentionReply::Restored(..) => report.lock().restored += 1,
+        RetentionReply::NotRestored(tag, reason) => report.lock().add_skipped(&tag, &reason),
+        _ => {}
+    };
+    let image = format!("/{tag}");
+    let command = RetentionCommand::Restore(vec![tag]);
+    let retention = visit.retention();
+    let restoring = retention.carry_out(&command, print);
+
+    // The report tells whether a tag was selected, and why it has not returned.
+    match Box::pin(requester(&visit.request).acting(restoring)).await {
+        Ok(()) | Err(RegistryError::Unsupported(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
+    forget_counts(web);
+    report_page(visit, &report.into_inner(), &image)
 }
 
 pub(super) fn requester(request: &ApiRequest) -> Requester {
@@ -232,7 +246,7 @@ async fn count(planner: &RetentionPlanner, viewer: Viewer) -> Result<TagCount, R
     Ok(counted)
 }
 
-fn forget_counts(web: &Web) {
+pub(super) fn forget_counts(web: &Web) {
     web.outlook.forget();
     web.space.forget();
 }
@@ -258,7 +272,7 @@ async fn check_settings(
     Err(PageError::conflict("Nothing was removed", text))
 }
 
-fn command_error(error: AdminError) -> RegistryError {
+pub(super) fn command_error(error: AdminError) -> RegistryError {
     match error {
         AdminError::Failed(StopReason::Registry(error)) => error,
         // Of a failure at another node, only the text arrives.

@@ -11,7 +11,7 @@ use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::forwarded_prefix;
 
-use super::form::{Form, form_token};
+use super::form::{self, Form, FormId, form_token};
 use super::{PageResult, Visit, html_response, message, redirect};
 use crate::format::plain;
 use crate::frame::Frame;
@@ -23,6 +23,12 @@ const COOKIE: &str = "roadstead-session";
 
 /// The time for the storage to say whether a session has ended. The status page waits no longer in an outage.
 pub(super) const CHECK_WITHIN: Duration = Duration::from_secs(5);
+
+/// The parameter of the login page which says that the visitor has sent a form without a session.
+const AFTER_FORM: &str = "form";
+
+/// Bytes of a query that outlast a login. Single sign-on keeps them in a cookie.
+const KEPT_QUERY: usize = 400;
 
 /// Why a visitor sees no content.
 #[derive(Debug)]
@@ -141,6 +147,8 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
         administered: administered.filter(|patterns| !patterns.is_empty()),
         is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),
+        form_id: FormId::new(api).to_string(),
+        related: Vec::new(),
         has_history: false,
         now: api.registry.content.backend.journal.now().into(),
     }
@@ -168,6 +176,11 @@ pub(super) async fn log_in(visit: &Visit, body: Incoming) -> PageResult {
         return Ok(login_form(visit, StatusCode::OK, None, "", then));
     }
     let sent = Form::read(visit, body).await?;
+    // If the form is sent twice, the visitor has a session by now.
+    if !sent.is_for(&visit.api, visit.request.user()) && !sent.is_for(&visit.api, None) {
+        return Err(form::stale());
+    }
+
     let (user, then) = (sent.field("user"), sent.field("then"));
     let client = authorize::client(&visit.request);
     match sessions.open(user, sent.field("password"), client).await {
@@ -204,17 +217,34 @@ pub(super) fn login_form(
         user: user.to_owned(),
         then: then.to_owned(),
         provider: oidc.map(|oidc| oidc.name.as_str()),
+        follows_form: !visit.parameter(AFTER_FORM).is_empty(),
     };
     html_response(status, render(&view))
 }
 
-/// Only a path of this page: a link to the login must not lead to another site.
+/// The login page, which leads to `then`. Both addresses are below `/ui`.
+pub(super) fn login_address(then: &str) -> String {
+    format!("{}?then={}", PagePath::Login, form::encode(then))
+}
+
+/// The same for a visitor whose form was not carried out.
+pub(super) fn login_after_form(then: &str) -> String {
+    format!("{}&{AFTER_FORM}=1", login_address(then))
+}
+
+/// Only an address of this page: a link to the login must not lead to another site.
 pub(super) fn destination(then: &str) -> String {
-    let path = PagePath::parse(then);
-    if path.is_content() {
-        path.to_string()
+    let (path, query) = then.split_once('?').unwrap_or((then, ""));
+    let path = PagePath::parse(path);
+    if !path.is_content() {
+        return "/".to_owned();
+    }
+
+    let is_plain = query.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_plain && (1..=KEPT_QUERY).contains(&query.len()) {
+        format!("{path}?{query}")
     } else {
-        "/".to_owned()
+        path.to_string()
     }
 }
 
@@ -253,7 +283,16 @@ fn login_problem(denied: &Denied) -> (StatusCode, String) {
 pub(super) async fn log_out(visit: &Visit, body: Incoming) -> PageResult {
     let mut response = redirect(&visit.frame, "/");
     if visit.request.method == Method::POST {
-        let _verified = Form::read(visit, body).await?;
+        let sent = Form::read(visit, body).await?;
+        let is_valid = sent.is_for(&visit.api, visit.request.user());
+        if !is_valid {
+            // If the form is sent twice, the session has ended by now.
+            return match visit.request.user() {
+                None => Ok(response),
+                Some(_) => Err(form::stale()),
+            };
+        }
+
         if let Some((granted, session)) = session_of(&visit.api, &visit.request).await {
             let (user, ended) = (granted.user(), &visit.api.registry.logins.ended_sessions);
             match ended.end(&granted, session).await {

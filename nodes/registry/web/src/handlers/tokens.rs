@@ -5,11 +5,10 @@ use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use roadstead_auth::Granted;
 use roadstead_config::OIDC_PREFIX;
 use roadstead_content::RegistryError;
-use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::AccessTokenRecord;
 use roadstead_telemetry::request;
 use roadstead_tokens::{
@@ -17,6 +16,7 @@ use roadstead_tokens::{
 };
 
 use super::form::Form;
+use super::submission::question;
 use super::{PageError, PageResult, Visit, Web, html_response, page, redirect, session};
 use crate::browse::ROWS;
 use crate::path::PagePath;
@@ -45,20 +45,21 @@ pub(super) struct TokenPage<'a> {
     granted: &'a Granted,
 }
 
-pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+pub(super) async fn list(visit: &Visit) -> PageResult {
+    TokenPage::admit(visit)?.list().await
+}
+
+pub(super) async fn answer(visit: &Visit, web: &Web, form: &Form) -> PageResult {
     let page = TokenPage::admit(visit)?;
-    let form = if visit.request.method == Method::POST {
-        Some(Form::read(visit, body).await?)
-    } else {
-        None
-    };
+
     // Each of these reads all tokens.
     let _permit = web.browser.begin_view().await?;
-    match form {
-        None => page.list().await,
-        Some(form) if !form.field("revoke").is_empty() => page.revoke(&form).await,
-        Some(form) if !form.field("renew").is_empty() => Box::pin(page.renew(&form)).await,
-        Some(form) => Box::pin(page.create(&form)).await,
+    if !form.field("revoke").is_empty() {
+        page.revoke(form).await
+    } else if !form.field("renew").is_empty() {
+        Box::pin(page.renew(form)).await
+    } else {
+        Box::pin(page.create(form)).await
     }
 }
 
@@ -379,6 +380,12 @@ impl From<AccessTokenError> for PageError {
 impl TokenPage<'_> {
     async fn revoke(&self, form: &Form) -> PageResult {
         let (id, tokens) = (form.field("revoke"), self.tokens().await?);
+        let is_revoked = |row: &TokenRow| row.status == TokenStatus::Revoked;
+        if let Ok(revoked) = self.find(&tokens, id, is_revoked) {
+            let text = format!("The token {} is revoked.", revoked.record.token.name);
+            return Err(PageError::conflict("Already revoked", text));
+        }
+
         let row = self.find(&tokens, id, TokenRow::can_be_revoked)?;
         if form.field("sure").is_empty() {
             return Ok(self.question(&row, None, None));
@@ -454,6 +461,8 @@ impl TokenPage<'_> {
             max_days: self.max_days(row.record.token.owner.is_none()),
             problem,
         };
-        html_response(status, render(&view))
+        let mut response = question(&view);
+        *response.status_mut() = status;
+        response
     }
 }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use http::StatusCode;
+use percent_encoding::percent_decode_str;
 use roadstead_api::{Api, ApiRequest, Viewer};
 use roadstead_auth::Granted;
 use roadstead_config::Config;
-use roadstead_content::{Backend, Content};
+use roadstead_content::{Backend, Content, RegistryError};
 use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::Name;
 use roadstead_retention::Retention;
@@ -64,6 +66,45 @@ impl Visit {
     /// A value of the query; empty if it is absent.
     pub(super) fn parameter(&self, name: &str) -> &str {
         self.request.query.get(name).unwrap_or_default()
+    }
+
+    /// The same for text from a form, which sends a space as a plus sign, and a plus sign as an escape.
+    pub(super) fn typed(&self, name: &str) -> String {
+        let mut pairs = self.request.uri.query().unwrap_or_default().split('&');
+        let value = pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        let value = value.unwrap_or_default().replace('+', " ");
+        let text = percent_decode_str(&value).decode_utf8_lossy();
+        text.trim().to_owned()
+    }
+
+    /// Fails if this node cannot change tags now.
+    pub(super) fn check_writable(&self) -> Result<(), PageError> {
+        if self.backend().is_read_only() {
+            let text = "The registry is read-only, so this attempt had no effect.";
+            return Err(PageError::refused(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "Read-only",
+                text,
+            ));
+        }
+        if !self.backend().lease.is_held() {
+            let reason = "this node cannot reach the cluster's metadata service, so this attempt had no effect";
+            return Err(RegistryError::Busy(reason).into());
+        }
+        Ok(())
+    }
+
+    pub(super) fn administers_registry(&self) -> bool {
+        self.is_granted(Granted::administers)
+    }
+
+    /// Whether the visitor may give up the images without a tag in this repository, as with `roadstead history forget`.
+    pub(super) fn may_end_undo(&self, name: &Name) -> bool {
+        let administered = self.frame.administered.as_ref();
+        let is_own = administered.is_some_and(|patterns| patterns.has(name));
+        (self.administers_registry() || is_own)
+            && self.is_removal_on()
+            && !self.backend().is_mirrored(name)
     }
 
     fn is_granted(&self, right: impl FnOnce(&Granted) -> bool) -> bool {

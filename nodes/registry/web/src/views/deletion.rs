@@ -99,7 +99,13 @@ pub(crate) struct DeletionAnswer<'a> {
     /// Its clock dates the deletion.
     pub journal: &'a Journal,
     pub name: Name,
+    /// Identifies the deletion in the history.
+    pub key: String,
     pub deleted: Vec<Tag>,
+    /// The tags that an earlier deletion has removed.
+    pub absent: Vec<Tag>,
+    /// Why the deletion has stopped before its end.
+    pub interruption: Option<String>,
     /// The tags that were not deleted, each with the reason.
     pub failed: Vec<(Tag, &'static str)>,
     /// The number of deleted images.
@@ -139,6 +145,10 @@ impl DeletionQuestion<'_> {
 }
 
 impl DeletionAnswer<'_> {
+    fn is_gone(&self) -> bool {
+        self.is_whole && !self.continues && self.interruption.is_none()
+    }
+
     /// The beginning and the end of the deletion, by which Undo finds it in the history.
     fn times(&self) -> (u64, u64) {
         let ended = if self.continues {
@@ -152,12 +162,16 @@ impl DeletionAnswer<'_> {
     fn title(&self) -> String {
         match (self.is_whole, self.continues, self.deleted.len()) {
             (_, true, _) => format!("Deleting from {}", self.name),
+            _ if self.interruption.is_some() => {
+                format!("The deletion from {} has stopped", self.name)
+            }
             (true, false, _) => format!("Deleted {}", self.name),
             _ if self.images > 0 => format!(
                 "Deleted {} of {}",
                 format::count(self.images, "image"),
                 self.name
             ),
+            (false, false, 0) if !self.absent.is_empty() => "Already deleted".to_owned(),
             (false, false, 0) => "Nothing was deleted".to_owned(),
             (false, false, count) => {
                 format!("Deleted {} of {}", format::count(count, "tag"), self.name)

@@ -1,6 +1,7 @@
 //! An image, a chart or a model: what it is, what is attached to it, and what it consists of.
 
-use std::cmp::Reverse;
+mod state;
+
 use std::time::SystemTime;
 
 use askama::Template;
@@ -9,15 +10,18 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use super::last_part;
 use super::marks::{Attached, ImageTags, Mark};
 use crate::about::About;
-use crate::attachment::{AttachedFile, Attachment, AttachmentKind, label};
-use crate::commands::{PullCommand, pull_commands};
+use crate::attachment::{AttachedFile, Attachment, AttachmentKind, deciding_reports, label};
+use crate::commands::{PullCommand, PullCommands, pull_commands, usable_reference};
 use crate::config::{ImageConfig, ImageProperty};
 use crate::format;
 use crate::frame::Frame;
 use crate::manifest::{ArtifactKind, ContentLink, PageManifest};
 use crate::path::PagePath;
 use crate::report::{Evidence, Report};
+use crate::statement::ATTESTATION_BYTES;
 use crate::text::{NAME, shown};
+
+pub(crate) use state::{ImagePast, ParentImage, Parents};
 
 /// Rows of each table. Layers and annotations can be as long as a manifest.
 const ROWS: usize = 500;
@@ -44,8 +48,11 @@ pub(crate) struct ImageContent {
     pub(crate) config: Option<ImageConfig>,
     pub(crate) about: About,
     pub(crate) platforms: Vec<PlatformRow>,
-    /// The index that contains this platform: its first tag, or else its digest.
-    pub(crate) parent: Option<Reference>,
+    /// The kind whose clients pull it.
+    pub(crate) pulled_as: ArtifactKind,
+    pub(crate) parents: Parents,
+    /// A sentence about each limit that reading the image has reached.
+    pub(crate) limits: Vec<String>,
     /// The manifest that this one is attached to.
     pub(crate) subject: Option<Digest>,
     pub(crate) attachments: Vec<Attachment>,
@@ -71,6 +78,8 @@ pub(crate) struct ImageView<'a> {
     /// As in the path: a tag or a digest.
     pub reference: Reference,
     pub image: ImageContent,
+    /// For an image without a tag, if the visitor may see its history.
+    pub past: Option<ImagePast>,
     /// The mirrored registry, if the repository is a cache.
     pub mirror: Option<String>,
     pub may_delete: bool,
@@ -106,7 +115,9 @@ impl ImageContent {
             config: None,
             about: About::default(),
             platforms: Vec::new(),
-            parent: None,
+            pulled_as: ArtifactKind::Image,
+            parents: Parents::default(),
+            limits: Vec::new(),
             subject: None,
             attachments: Vec::new(),
             unlisted: 0,
@@ -116,6 +127,18 @@ impl ImageContent {
 }
 
 impl Attachment {
+    /// Whether its download is the SBOM inside the attestation.
+    fn is_unpacked(&self) -> bool {
+        let is_small = |file: &AttachedFile| file.size <= ATTESTATION_BYTES as u64;
+        self.is_wrapped
+            && self.kind == AttachmentKind::Sbom
+            && self.file.as_ref().is_some_and(is_small)
+    }
+
+    fn is_too_large_to_unpack(&self) -> bool {
+        self.is_wrapped && self.kind == AttachmentKind::Sbom && !self.is_unpacked()
+    }
+
     fn title(&self) -> String {
         match &self.report {
             Some(report) => format!("Vulnerability report ({})", report.scanner),
@@ -171,24 +194,50 @@ impl ImageView<'_> {
             .collect()
     }
 
-    /// The pull command of the most common client.
-    fn commands(&self) -> Vec<PullCommand> {
-        let mut all = pull_commands(self.frame, &self.name, &self.reference, self.kind());
-        all.truncate(1);
-        all
+    fn commands(&self) -> PullCommands {
+        let ImageContent {
+            pulled_as,
+            digest,
+            tags,
+            ..
+        } = &self.image;
+
+        // A page that was opened by digest pulls by digest.
+        let tags = self
+            .reference
+            .tag()
+            .map(|tag| std::iter::once(tag).chain(&tags.shown));
+        let reference = usable_reference(pulled_as, tags.into_iter().flatten(), digest);
+        let mut commands = pull_commands(self.frame, &self.name, &reference, pulled_as);
+
+        if reference.tag().is_some() {
+            let digest = Reference::Digest(digest.clone());
+            let exact = pull_commands(self.frame, &self.name, &digest, pulled_as).usual;
+            commands
+                .others
+                .extend(exact.into_iter().map(|it| PullCommand {
+                    client: "by digest",
+                    ..it
+                }));
+        }
+        commands
     }
 
-    /// The pull commands of other clients, and the command that pulls by digest.
-    fn other_commands(&self) -> Vec<PullCommand> {
-        let commands =
-            |reference| pull_commands(self.frame, &self.name, reference, self.kind()).into_iter();
-        let digest = Reference::Digest(self.image.digest.clone());
-        let exact = commands(&digest).take(usize::from(self.reference.tag().is_some()));
-        let exact = exact.map(|it| PullCommand {
-            client: "by digest",
-            ..it
-        });
-        commands(&self.reference).skip(1).chain(exact).collect()
+    /// The limits of reading the image, and those of the page's tables.
+    fn limits(&self) -> Vec<String> {
+        let (config, manifest) = (self.image.config.as_ref(), self.manifest());
+        let lengths = [
+            ("layers", manifest.map(|it| it.layers.len())),
+            ("annotations", manifest.map(|it| it.annotations.len())),
+            ("steps", self.own_config().map(|it| it.history.len())),
+            ("settings", self.own_config().map(|it| it.settings.len())),
+            ("labels", config.map(|it| it.labels.len())),
+        ];
+        let cut = lengths
+            .into_iter()
+            .filter(|(_, length)| *length > Some(ROWS));
+        let cut = cut.map(|(items, _)| format!("Only the first {ROWS} {items} are listed."));
+        self.image.limits.iter().cloned().chain(cut).collect()
     }
 
     /// The configuration, unless it is that of a platform below an index.
@@ -217,9 +266,10 @@ impl ImageView<'_> {
             .map(PageManifest::size)
     }
 
-    /// The newest report of each scanner for each platform. A blank or ambiguous one hides no conclusive one.
     fn scans(&self) -> Vec<Scan<'_>> {
-        let all = self.image.attachments.iter().filter_map(|attachment| {
+        let attachments = &self.image.attachments;
+        let scans = deciding_reports(attachments).into_iter().filter_map(|at| {
+            let attachment = &attachments[at];
             let report = attachment.report.as_ref()?;
             Some(Scan {
                 report,
@@ -227,13 +277,7 @@ impl ImageView<'_> {
                 time: report.scanned.or(attachment.created),
             })
         });
-        let mut all: Vec<Scan<'_>> = all.collect();
-        all.sort_by_key(|it| {
-            let rank = (it.report.evidence(), Reverse(it.time));
-            (&it.attachment.part, &it.report.scanner, rank)
-        });
-        all.dedup_by_key(|it| (&it.attachment.part, &it.report.scanner));
-        all
+        scans.collect()
     }
 
     fn has_ambiguous_scan(&self) -> bool {
@@ -334,13 +378,5 @@ pub(super) fn image_title(name: &Name, reference: &Reference) -> String {
     match reference {
         Reference::Tag(tag) => format!("{}:{tag}", last_part(name)),
         Reference::Digest(digest) => format!("{}@{}", last_part(name), format::short(digest)),
-    }
-}
-
-/// A tag, or the beginning of a digest.
-fn short_reference(reference: &Reference) -> String {
-    match reference {
-        Reference::Tag(tag) => tag.to_string(),
-        Reference::Digest(digest) => format::short(digest),
     }
 }

@@ -4,6 +4,7 @@ use askama::Template;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
 
 use crate::frame::Frame;
+use crate::manual::FoundPage;
 use crate::path::is_manual_file;
 
 #[derive(Debug, Template)]
@@ -11,6 +12,9 @@ use crate::path::is_manual_file;
 pub(crate) struct ManualView<'a> {
     pub frame: &'a Frame,
     pub text: &'a str,
+    pub search: String,
+    /// The result of the search, which takes the place of the text.
+    pub found: Option<Vec<FoundPage>>,
 }
 
 impl ManualView<'_> {

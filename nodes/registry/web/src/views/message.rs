@@ -15,6 +15,8 @@ pub(crate) struct LoginView<'a> {
     pub then: String,
     /// The name of the OIDC provider, if there is one.
     pub provider: Option<&'a str>,
+    /// The visitor has sent a form without a session.
+    pub follows_form: bool,
 }
 
 impl LoginView<'_> {
@@ -29,4 +31,14 @@ pub(crate) struct MessageView<'a> {
     pub frame: &'a Frame,
     pub title: &'a str,
     pub text: &'a str,
+}
+
+/// Stands above the result of a form that was sent before.
+#[derive(Debug, Template)]
+#[template(
+    source = "<p class=\"note\" role=\"status\">This form was already sent {{ age }}, and is carried out only once. This is its result from that time.</p>",
+    ext = "html"
+)]
+pub(crate) struct RepetitionNote {
+    pub age: String,
 }

@@ -78,6 +78,8 @@ pub(crate) struct RepositoriesView<'a> {
     pub list: Listing,
     /// The repositories of the list, by namespace.
     pub groups: BTreeMap<Option<Name>, RepositoryGroup>,
+    /// The deleted repositories that match a search which has found nothing else.
+    pub deleted: Vec<Name>,
     /// The search was for an image, and has found only repositories.
     pub lacks_image: bool,
     /// Whether the visitor could follow the advice for a first push.
@@ -126,6 +128,12 @@ impl RepositoriesView<'_> {
     /// The query of another page of the same list.
     fn query(&self, after: Option<&str>) -> String {
         query(&[("q", &self.search), ("after", after.unwrap_or_default())])
+    }
+
+    /// The query of the deleted repositories that belong to this list.
+    fn deleted_query(&self) -> String {
+        let namespace = self.namespace.as_ref().filter(|_| self.search.is_empty());
+        query(&[("q", namespace.map_or(self.search.as_str(), Name::as_str))])
     }
 
     fn is_empty(&self) -> bool {

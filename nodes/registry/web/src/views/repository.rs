@@ -10,7 +10,7 @@ use roadstead_util::Age;
 
 use super::marks::{Attached, ImageTags};
 use super::query;
-use crate::commands::{PullCommand, pull_commands};
+use crate::commands::{PullCommands, pull_commands};
 use crate::format;
 use crate::frame::Frame;
 use crate::manifest::ArtifactKind;
@@ -101,7 +101,11 @@ pub(crate) struct ImageRow {
     /// Bytes of the image, or of the largest image of an index.
     pub(crate) size: Option<u64>,
     pub(crate) platforms: Vec<String>,
+    /// The number of all platforms. `platforms` has the first.
+    pub(crate) platform_count: usize,
     pub(crate) attached: Attached,
+    /// It has more platforms or attachments than its marks consider.
+    pub(crate) has_partial_marks: bool,
 }
 
 /// The place of a page among all.
@@ -208,10 +212,10 @@ impl RepositoryView<'_> {
     }
 
     /// The most common command. The page of an image has the others.
-    fn commands(&self) -> Vec<PullCommand> {
-        let all = self.page.suggestion.iter();
-        let all = all.flat_map(|it| pull_commands(self.frame, &self.name, &it.reference, &it.kind));
-        all.take(1).collect()
+    fn commands(&self) -> PullCommands {
+        let suggestion = self.page.suggestion.as_ref();
+        suggestion
+            .map_or_default(|it| pull_commands(self.frame, &self.name, &it.reference, &it.kind))
     }
 
     fn sets(&self) -> Vec<Choice> {
@@ -384,6 +388,13 @@ impl RepositoryView<'_> {
             text.push_str(" Marks such as “signed” may be missing: they are still being read.");
             link = link.or(RELOAD);
         }
+        let partial = self.page.rows.iter().find(|row| row.has_partial_marks);
+        if let Some(row) = partial {
+            text = format!(
+                "{text} Some images, such as {}, have more platforms or attachments than their marks consider.",
+                row.name()
+            );
+        }
         (!text.is_empty()).then_some((text, link))
     }
 
@@ -411,6 +422,7 @@ impl ImageRow {
         self.label.clear();
         self.size = None;
         self.platforms.clear();
+        self.platform_count = 0;
         self.attached = Attached::default();
     }
 
@@ -423,13 +435,13 @@ impl ImageRow {
 
     /// `linux/amd64, linux/arm64, linux/arm/v7 +2`, or what it is instead of an image.
     fn content(&self) -> String {
-        match self.platforms.len() {
+        match self.platform_count {
             0 if self.is_unread => "not read yet".to_owned(),
             0 => self.label.clone(),
             1..=PLATFORMS => self.platforms.join(", "),
             all => format!(
                 "{} +{}",
-                self.platforms[..PLATFORMS].join(", "),
+                self.platforms[..PLATFORMS.min(self.platforms.len())].join(", "),
                 all - PLATFORMS
             ),
         }

@@ -1,12 +1,14 @@
 //! Where the space is: in all repositories, in quotas, and in the largest repositories.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use askama::Template;
 use roadstead_images::{NamespaceShare, UsageReport};
 use roadstead_oci::Name;
-use roadstead_quotas::{HeldBytes, QuotaStatus, SpaceReport};
+use roadstead_quotas::{FreedBytes, HeldBytes, QuotaStatus, SpaceReport};
 use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
 
@@ -40,8 +42,32 @@ pub(crate) struct SpaceSummary {
     storage: HeldBytes,
     failure: Option<String>,
     repositories: usize,
-    largest: Vec<(Name, HeldBytes)>,
+    /// The largest first.
+    largest: Vec<RepositorySpace>,
+    /// The bytes of the repositories without a row.
+    unlisted_bytes: u64,
     namespaces: Vec<(Name, NamespaceShare)>,
+    unlisted_namespaces: usize,
+    schedule: Vec<FreedBytes>,
+}
+
+#[derive(Debug)]
+struct RepositorySpace {
+    name: Name,
+    held: HeldBytes,
+    /// All its images are deleted, and only an undo keeps them.
+    is_emptied: bool,
+}
+
+impl RepositorySpace {
+    /// The bytes that the end of its undo would leave to a collection.
+    fn releasable(&self) -> u64 {
+        self.held.restorable + self.held.in_use + self.held.untagged
+    }
+}
+
+fn freed_from(day: &FreedBytes) -> SystemTime {
+    day.from.into()
 }
 
 struct Bar {
@@ -56,6 +82,8 @@ pub(crate) struct UsageView<'a> {
     pub frame: &'a Frame,
     /// `None` until the registry has counted it.
     pub space: Option<Arc<Count<SpaceSummary>>>,
+    /// The listed repositories whose undo the visitor may give up.
+    pub may_end_undo: BTreeSet<Name>,
     pub quotas: Vec<QuotaStatus>,
     pub disk: Option<DiskSpace>,
     pub may_collect: bool,
@@ -63,17 +91,6 @@ pub(crate) struct UsageView<'a> {
     pub needs_administrator: bool,
     pub collects_untagged: bool,
 }
-
-/// The progress of a collection takes the place of its empty paragraph.
-#[derive(Debug, Template)]
-#[template(path = "collection.html")]
-pub(crate) struct CollectionPage<'a> {
-    pub frame: &'a Frame,
-}
-
-#[derive(Debug, Template)]
-#[template(source = "<p>{{ self.0 }}.</p>", ext = "html")]
-pub(crate) struct ProgressLine(pub String);
 
 fn share(part: u64, whole: u64, of: u64) -> u64 {
     let share = u128::from(part) * u128::from(of) / u128::from(whole.max(1));
@@ -87,18 +104,32 @@ impl SpaceSummary {
         rows: usize,
         is_shown: impl Fn(&Name) -> bool,
     ) -> Self {
-        let largest = usage.largest_first().into_iter();
-        let largest = largest.filter(|(name, _)| is_shown(name)).take(rows);
-        let largest = largest.map(|(name, _)| {
-            let held = untagged.repositories.get(name).copied().unwrap_or_default();
-            (name.clone(), held)
-        });
+        let all = untagged
+            .repositories
+            .iter()
+            .map(|(name, held)| RepositorySpace {
+                name: name.clone(),
+                held: *held,
+                is_emptied: !usage.repositories.contains_key(name),
+            });
+        let mut largest: Vec<_> = all
+            .filter(|row| !row.is_emptied || row.held.sum() > 0)
+            .collect();
+        let repositories = largest.len();
+        let bytes_of =
+            |rows: &[RepositorySpace]| rows.iter().map(|row| row.held.sum()).sum::<u64>();
+        let all_bytes = bytes_of(&largest);
+
+        largest.retain(|row| is_shown(&row.name));
+        largest.sort_by_key(|row| Reverse(row.held.sum()));
+        largest.truncate(rows);
 
         // A namespace is named only for a repository that the visitor may see.
         let shown = usage.repositories.keys().filter(|name| is_shown(name));
         let shown: BTreeSet<Name> = shown.map(Name::namespace).collect();
         let mut namespaces = usage.largest_namespaces();
         namespaces.retain(|(name, _share)| shown.contains(name));
+        let unlisted_namespaces = namespaces.len().saturating_sub(rows);
         namespaces.truncate(rows);
 
         Self {
@@ -106,9 +137,27 @@ impl SpaceSummary {
             total: untagged.total,
             storage: untagged.storage,
             failure: untagged.failure.clone(),
-            repositories: usage.repositories.len(),
-            largest: largest.collect(),
+            schedule: untagged.schedule.clone(),
+            repositories,
+            unlisted_bytes: all_bytes - bytes_of(&largest),
+            unlisted_namespaces,
+            largest,
         }
+    }
+
+    /// The repositories that have a row.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.largest.iter().map(|row| &row.name)
+    }
+
+    fn unlisted(&self) -> usize {
+        self.repositories - self.largest.len()
+    }
+
+    /// The bytes by which the rows exceed the total, since each counts the layers that it shares with others.
+    fn counted_again(&self) -> u64 {
+        let listed: u64 = self.largest.iter().map(|row| row.held.sum()).sum();
+        (listed + self.unlisted_bytes).saturating_sub(self.total.sum())
     }
 
     fn headline(&self) -> String {
@@ -128,7 +177,7 @@ impl SpaceSummary {
     }
 
     fn scale(&self) -> u64 {
-        self.largest.first().map_or(0, |(_, space)| space.sum())
+        self.largest.first().map_or(0, |row| row.held.sum())
     }
 }
 
@@ -158,6 +207,10 @@ pub(crate) fn quota_warnings(quotas: &[QuotaStatus]) -> Vec<String> {
 }
 
 impl UsageView<'_> {
+    fn offers_end_of_undo(&self, row: &RepositorySpace) -> bool {
+        row.releasable() > 0 && self.may_end_undo.contains(&row.name)
+    }
+
     fn tone(&self) -> &'static str {
         match self.quotas.iter().map(percent).max().unwrap_or(0) {
             _ if self.disk.is_some_and(|it| it.is_low()) => " bad",

@@ -56,6 +56,8 @@ pub const INTENTS: StorePath = StorePath::literal("/roadstead/intents");
 pub const REPETITIONS: StorePath = StorePath::literal("/roadstead/repetitions");
 /// Flags of the deletions that are running in the web UI.
 pub const DELETIONS: StorePath = StorePath::literal("/roadstead/deletions");
+/// The sealed results of the web UI's forms, by day.
+pub const FORMS: StorePath = StorePath::literal("/roadstead/forms");
 
 // Blocked images
 

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -73,8 +72,6 @@ pub struct HistoryPage {
     /// The newest first.
     pub rows: Vec<HistoryRow>,
     pub next: Option<usize>,
-    /// The times of the last deletion, if it has left the repository without tags.
-    pub emptied: Option<RangeInclusive<Timestamp>>,
     /// Of the image that the query names.
     pub fate: Option<Fate>,
     /// The rows do not tell until when their images stay, usually since the repository is too large.
@@ -93,7 +90,6 @@ impl HistoryPage {
             row.is_collected = false;
             row.fate = None;
         }
-        self.emptied = None;
         self.fate = None;
         self.lacks_states = false;
     }
@@ -116,7 +112,6 @@ struct PageReader<'a> {
 impl PageReader<'_> {
     async fn page(&self, query: &HistoryQuery<'_>) -> Result<HistoryPage, RegistryError> {
         let mut changes = self.journal.read(query.name, query.tag()).await?.changes();
-        let emptied = self.emptied(query, &changes).await?;
 
         let collections = self.collections(query.name).await?;
         add_collected(&mut changes, &collections, query);
@@ -167,7 +162,6 @@ impl PageReader<'_> {
         Ok(HistoryPage {
             rows,
             next: (end < batches.len()).then_some(end),
-            emptied,
             fate: None,
             lacks_states: false,
         })
@@ -277,31 +271,6 @@ impl PageReader<'_> {
             row.is_undone = exists;
         }
         Ok(())
-    }
-
-    /// See [`HistoryPage::emptied`].
-    async fn emptied(
-        &self,
-        query: &HistoryQuery<'_>,
-        changes: &[JournalEntry],
-    ) -> Result<Option<RangeInclusive<Timestamp>>, StoreError> {
-        // In a large repository, a pause lies between the deletion of the tags and that of the manifests.
-        let mut last_changes: Vec<&JournalEntry> = Vec::new();
-        for action in changes.chunk_by(rows::is_same_action) {
-            last_changes.extend(action);
-            if action.iter().any(|change| change.tag().is_some()) {
-                break;
-            }
-        }
-        let [newest, .., oldest] = last_changes[..] else {
-            return Ok(None);
-        };
-
-        let is_deletion = last_changes.iter().all(|change| change.new.is_none());
-        if query.only.is_some() || !is_deletion || self.journal.has_tags(query.name).await? {
-            return Ok(None);
-        }
-        Ok(Some(oldest.at..=newest.at))
     }
 }
 

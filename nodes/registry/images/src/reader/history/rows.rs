@@ -100,7 +100,7 @@ pub(super) fn may_be_part(change: &JournalEntry) -> bool {
     is_attachment(tag.as_str()) && !is_overwrite
 }
 
-pub(super) fn is_same_action(later: &JournalEntry, earlier: &JournalEntry) -> bool {
+fn is_same_action(later: &JournalEntry, earlier: &JournalEntry) -> bool {
     later.cause == earlier.cause
         && later.actor() == earlier.actor()
         && later.new.is_some() == earlier.new.is_some()

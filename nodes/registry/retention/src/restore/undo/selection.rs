@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use futures::FutureExt as _;
-use roadstead_admin::RestoreSelection as Selection;
-use roadstead_content::{Cause, ImageRestorer, RegistryError};
+use roadstead_admin::{RestoreSelection as Selection, RetentionReply, TagSelection};
+use roadstead_content::{ImageRestorer, RegistryError};
 use roadstead_oci::{Digest, Name};
 use roadstead_tag_rules::subject_of;
 use roadstead_util::{ITEMS_AT_ONCE, REQUESTS_AT_ONCE, run_side_by_side};
@@ -13,6 +13,17 @@ use super::RecordedLosses;
 use super::previous::{TagHistory, is_by_restoration};
 use crate::Retention;
 use crate::restore::losses::{Loss, first_of_each, tags_of, with_or_after};
+use crate::run::RetentionOutput;
+
+/// The reason for which the undo of a deletion skips a tag.
+const PUSHED_AGAIN: &str = "it was pushed again, and keeps its new image";
+
+/// Selected losses, compared with the repository as it is now.
+struct ComparedLosses {
+    lost: Vec<Loss>,
+    /// The tags that have another image now, and must keep it.
+    taken: Vec<Loss>,
+}
 
 impl Retention {
     /// The losses that the selection asks to undo.
@@ -22,6 +33,7 @@ impl Retention {
         selection: &Selection,
         recorded: &RecordedLosses,
         tag_history: Option<&TagHistory<'_>>,
+        print: RetentionOutput<'_>,
     ) -> Result<Vec<Loss>, RegistryError> {
         let RecordedLosses {
             history, losses, ..
@@ -71,10 +83,21 @@ impl Retention {
                 let deleted = losses.iter().rev().filter(|loss| loss.deleter.is_some());
                 first_of_each(&mut deleted.filter(|loss| times.contains(&loss.at)))
             }
-            Selection::WebDeletion(times) => {
-                let deleter = Some((Cause::WebDeletion, restorer.origin.actor.user.name.clone()));
-                let by_this_user = losses.iter().filter(|loss| loss.deleter == deleter);
-                first_of_each(&mut by_this_user.filter(|loss| times.contains(&loss.at)))
+            Selection::Deletion(times, key) => {
+                let is_part = |loss: &&Loss| {
+                    loss.deletion_key.as_ref() == Some(key) && times.contains(&loss.at)
+                };
+                let selected = first_of_each(&mut losses.iter().rev().filter(is_part));
+
+                let compared = self.compare(restorer, selected).await?;
+                for loss in compared.taken {
+                    let tag = TagSelection {
+                        repository: restorer.name.clone(),
+                        tag: loss.tag,
+                    };
+                    print(RetentionReply::NotRestored(tag, PUSHED_AGAIN.to_owned()));
+                }
+                return Ok(compared.lost);
             }
         };
         self.still_lost(restorer, selected).await
@@ -103,24 +126,50 @@ impl Retention {
         restorer: &ImageRestorer<'_>,
         selected: Vec<Loss>,
     ) -> Result<Vec<Loss>, RegistryError> {
-        let read_if_lost = |loss: Loss| async move {
-            if let Some(tag) = &loss.tag
-                && let Some(present) = self.content.backend.read_tag(restorer.name, tag).await?
-                && (present == loss.digest || !restorer.overwrites)
-            {
-                return Ok::<_, RegistryError>(None);
-            }
+        Ok(self.compare(restorer, selected).await?.lost)
+    }
 
-            let tree = self.content.manifests.reader.tree(&loss.digest).await?;
-            Ok(Some((loss, tree)))
+    async fn compare(
+        &self,
+        restorer: &ImageRestorer<'_>,
+        selected: Vec<Loss>,
+    ) -> Result<ComparedLosses, RegistryError> {
+        enum Found {
+            Present,
+            Taken,
+            /// With the manifests of its image.
+            Lost(Vec<Digest>),
+        }
+
+        let read = |loss: Loss| async move {
+            let present = match &loss.tag {
+                Some(tag) => self.content.backend.read_tag(restorer.name, tag).await?,
+                None => None,
+            };
+            let found = match present {
+                Some(present) if present == loss.digest => Found::Present,
+                Some(_) if !restorer.overwrites => Found::Taken,
+                _ => Found::Lost(self.content.manifests.reader.tree(&loss.digest).await?),
+            };
+            Ok::<_, RegistryError>((loss, found))
         };
 
-        let reads = selected.into_iter().map(read_if_lost);
+        let reads = selected.into_iter().map(read);
         let found = run_side_by_side(ITEMS_AT_ONCE, reads).boxed().await?;
 
         let mut lost = Vec::new();
+        let mut taken = Vec::new();
         let mut parts = HashSet::new();
-        for (loss, tree) in found.into_iter().flatten() {
+        for (loss, found) in found {
+            let tree = match found {
+                Found::Present => continue,
+                Found::Taken => {
+                    taken.push(loss);
+                    continue;
+                }
+                Found::Lost(tree) => tree,
+            };
+
             // A tree begins with its root. A tag brings the root back, but an untagged manifest is no part of itself.
             if loss.tag.is_some() {
                 parts.extend(tree);
@@ -131,7 +180,7 @@ impl Retention {
         }
 
         lost.retain(|loss| loss.tag.is_some() || !parts.contains(&loss.digest));
-        Ok(lost)
+        Ok(ComparedLosses { lost, taken })
     }
 
     /// The lost referrers and cosign tags that are attached to an image, to its platforms, or to another such attachment.

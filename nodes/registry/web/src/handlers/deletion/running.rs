@@ -4,16 +4,20 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::join_all;
 use roadstead_admin::RestoreSelection;
 use roadstead_api::Api;
 use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::Name;
+use roadstead_oci::{Digest, Name};
 use roadstead_retention::RunningDeletion;
 
 use crate::browse::removal::RemovalPlan;
 use crate::handlers::restore::Restoration;
 use crate::handlers::{Visit, Web};
+
+/// Manifests that are removed at a time. Each removal reads all tags of the repository.
+const AT_ONCE: usize = 8;
 
 pub(super) enum DeletionTarget {
     Repository,
@@ -73,7 +77,8 @@ impl Deletion {
         let removed = self.remove_until_stopped(&announced).await;
         if announced.end().await? {
             let now = self.api.registry.content.backend.journal.now();
-            let own_removals = RestoreSelection::WebDeletion(self.began..=now);
+            let key = self.origin.actor.request.id.clone();
+            let own_removals = RestoreSelection::Deletion(self.began..=now, key);
             let restored = self.restoration.run(&own_removals).await;
             self.restoration.report_late(restored);
         }
@@ -110,18 +115,32 @@ impl Deletion {
 
     /// Deletes each manifest as a request to the API would.
     async fn remove_images(&self, plan: &RemovalPlan) -> Result<(), RegistryError> {
-        let manifests = &self.api.registry.content.manifests;
-        let planned = Some((&*plan.manifests, &*plan.known));
-
-        for digest in &plan.manifests {
+        for manifests in plan.stages.iter().flat_map(|stage| stage.chunks(AT_ONCE)) {
             if self.has_to_stop() {
                 return Err(RegistryError::Busy("the registry is stopping"));
             }
-            manifests.check_deletable(&self.name, digest).await?;
-            manifests
-                .remove(&self.name, digest, &self.origin, planned)
-                .await?;
+
+            // The removals that have begun must end, so that the history has them.
+            let removals = manifests
+                .iter()
+                .map(|digest| self.remove_manifest(plan, digest));
+            for removed in join_all(removals).await {
+                removed?;
+            }
         }
         Ok(())
+    }
+
+    async fn remove_manifest(
+        &self,
+        plan: &RemovalPlan,
+        digest: &Digest,
+    ) -> Result<(), RegistryError> {
+        let manifests = &self.api.registry.content.manifests;
+        manifests.check_deletable(&self.name, digest).await?;
+
+        let planned = Some((&*plan.manifests, &*plan.known));
+        let removing = manifests.remove(&self.name, digest, &self.origin, planned);
+        removing.await.map(drop)
     }
 }
