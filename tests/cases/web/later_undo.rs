@@ -135,6 +135,7 @@ retention: {interval: 0, rules: [{repositories: [blue/**], tags: ['*'], keep: {n
         &DELETE_IMAGE,
     );
     assert_eq!(undo_buttons(&visitor), 1);
+    assert_in_order(&decisions(&visitor), &["There is no tag to restore"]);
 
     command()
         .args(["garbage-collect", "--now"])
@@ -148,6 +149,6 @@ retention: {interval: 0, rules: [{repositories: [blue/**], tags: ['*'], keep: {n
         .expect_status(409);
     assert_in_order(
         &refused,
-        &["<h1>Not restored", ">old<", "garbage collection"],
+        &["<h1>Not restored", ">old<", "not known in blue/app"],
     );
 }

@@ -4,7 +4,7 @@ mod forget;
 mod losses;
 mod undo;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
@@ -94,9 +94,20 @@ impl Retention {
     pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
         let mut removals = self.removals().await?;
 
-        // A collection may have taken the image before the end of its undo, after a client deleted it.
-        let manifests = removals.iter().map(|note| layout::blob_data(&note.digest));
-        let manifests: Vec<StorePath> = manifests.collect();
+        // An image that a client has deleted since returns only by the history, and a collection may have taken it.
+        let deleted = removals.iter().filter(|note| note.is_deletion());
+        let deleted: HashSet<_> = deleted
+            .map(|note| (&note.repository, &note.digest))
+            .collect();
+        let needed_file = |note: &ImageNote| {
+            if deleted.contains(&(&note.repository, &note.digest)) {
+                layout::blob_data(&note.digest)
+            } else {
+                layout::revision_link(&note.repository, &note.digest)
+            }
+        };
+
+        let manifests: Vec<StorePath> = removals.iter().map(needed_file).collect();
         let mut exist = self.store().which_exist(&manifests).await?.into_iter();
         removals.retain(|_| exist.next() == Some(true));
         Ok(removals)
