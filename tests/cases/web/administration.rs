@@ -162,8 +162,9 @@ fn sizes_quotas_and_the_last_pull_are_shown() {
         registry.repository(name).push("v1", &image);
     }
     let visitor = Visitor::anonymous(registry.client());
-    // The namespace and its repositories; on the second page the whole registry, its tagged part, and the quota.
-    for (path, sizes) in [("/ui/", 3), ("/ui/-/usage", 5)] {
+    // The namespace and its repositories. On the second page the whole registry, its tagged part, the quota, the
+    // repositories, and the note that they share the layer.
+    for (path, sizes) in [("/ui/", 3), ("/ui/-/usage", 6)] {
         wait_until(path, Duration::from_mins(1), || {
             visitor.get(path).text().matches("1.2 MB").count() == sizes
         });

@@ -24,7 +24,7 @@ impl Visitor {
     /// `typed` goes before the fields that the form has.
     #[track_caller]
     pub(super) fn press_with(&self, page: &Answer, label: &str, typed: &[(&str, &str)]) -> Answer {
-        let html = page.text();
+        let html = page.text().replace("&#38;", "&");
         let forms = html.split("<form").skip(1);
         let mut forms = forms.filter_map(|rest| Some(rest.split_once("</form>")?.0));
         let found = forms.find_map(|form| {

@@ -21,7 +21,7 @@ fn a_full_disk_is_freed_by_giving_up_the_undo_of_a_deleted_repository() {
     shorten_protocol_times();
     let disk = SmallDisk::with_inodes(1000);
     let settings = "history: {undo: 72h}\ngc: {grace: 0s, window: 1s}";
-    let registry = Registry::roadstead(Options::default().root(&disk.root()).yaml(settings));
+    let registry = Registry::roadstead(Options::default().root(disk.root()).yaml(settings));
     let sized = |seed, megabytes: usize| {
         Image::new(seed)
             .layers(1)
@@ -101,7 +101,7 @@ fn an_undo_is_given_up_only_by_its_administrator_and_only_for_the_images_of_the_
         guarded
             .registry
             .repository(name)
-            .push("v1", &Image::new(seed).build())
+            .push("v1", &Image::new(seed).build());
     };
     for name in ["shop/app", "other/app"] {
         push(name, 1);

@@ -16,8 +16,8 @@ const PREVIEWS: [&str; 11] = [
 /// The same before a number, as in `1.0b2` and `5.0.0-M1`.
 const SHORT_PREVIEWS: [&str; 3] = ["a", "b", "m"];
 
-/// A first number from here on is a year or a date.
-const FIRST_YEAR: u64 = 1990;
+/// A first number in this range is a year.
+const YEARS: Range<u64> = 1990..2100;
 
 /// A later version is greater. The order of the fields is that of their weight.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +65,7 @@ impl Version {
         let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
 
         let is_bare = numbers.len() == 1 && prefixed.is_none();
-        let scheme = Scheme::of(numbers[0], is_bare.then_some((numeric, suffix)))?;
+        let scheme = Scheme::of(text, is_bare)?;
 
         let number_at = |position: usize| numbers.get(position).copied().unwrap_or(0);
         let mut number = semver::Version::new(number_at(0), number_at(1), number_at(2));
@@ -103,26 +103,22 @@ impl Version {
 }
 
 impl Scheme {
-    /// `bare` has the digits and the suffix of a tag with one number and no prefix, which may be the hash of a commit.
-    fn of(first: u64, bare: Option<(&str, &str)>) -> Option<Self> {
-        let Some((digits, suffix)) = bare else {
-            return Some(if first >= FIRST_YEAR {
-                Self::Date
-            } else {
-                Self::Release
-            });
-        };
-        if suffix.starts_with(|letter: char| letter.is_ascii_alphabetic()) {
+    /// A bare tag has one number and no prefix, so it may be the hash of a commit.
+    fn of(text: &str, is_bare: bool) -> Option<Self> {
+        let rest = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let digits = text.strip_suffix(rest)?;
+        if is_bare && rest.starts_with(|letter: char| letter.is_ascii_alphabetic()) {
             return None;
         }
 
         let part = |range: Range<usize>| digits.get(range)?.parse::<u64>().ok();
-        let has_year = part(0..4).is_some_and(|year| (FIRST_YEAR..2100).contains(&year));
+        let has_year = part(0..4).is_some_and(|year| YEARS.contains(&year));
         let has_month = part(4..6).is_some_and(|month| (1..=12).contains(&month));
         match digits.len() {
-            1..=2 => Some(Self::Release),
-            4 if has_year && !suffix.is_empty() => Some(Self::Date),
+            4 if has_year && !rest.is_empty() => Some(Self::Date),
             8 | 10 | 12 | 14 if has_year && has_month => Some(Self::Date),
+            _ if !is_bare => Some(Self::Release),
+            1..=2 => Some(Self::Release),
             3..=6 => Some(Self::Counter),
             _ => None,
         }
@@ -175,6 +171,7 @@ mod tests {
     fn the_usual_schemes_of_tags_are_ordered() {
         for ascending in [
             "9.6 16 16.4 17",
+            "v20261201 v9 v1989 v1990 v09999",
             "1.26.2-alpine 1.27.3-alpine3.9 1.27.3-alpine3.20 1.27.3",
             "457 1200 20261130 20261201.3 20261201.10 v1.4.0 V1.5.0 release-1.6",
             "1.2.0_amd64 1.2.0_arm64 1.2.0 1.2.0.1 1.2.0.10",

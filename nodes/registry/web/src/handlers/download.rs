@@ -1,7 +1,6 @@
 //! Sends a stored blob as a file that a browser saves and never shows: its bytes are a client's, and the origin is that of
 //! the session. A redirect would leave the headers to the bucket.
 
-use axum::body::Body;
 use axum::response::IntoResponse as _;
 use http::{StatusCode, header};
 use roadstead_content::RegistryError;
@@ -78,7 +77,7 @@ async fn unpacked(visit: &Visit, web: &Web, blob: &Digest) -> PageResult {
         PageError::refused(StatusCode::UNPROCESSABLE_ENTITY, "Not unpacked", text)
     })?;
 
-    let body: Body = visit.api.lists.body(document)?.into();
+    let body = visit.api.lists.body(document)?;
     let media_type = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((media_type, body).into_response())
 }

@@ -133,7 +133,10 @@ impl RepositoriesView<'_> {
     /// The query of the deleted repositories that belong to this list.
     fn deleted_query(&self) -> String {
         let namespace = self.namespace.as_ref().filter(|_| self.search.is_empty());
-        query(&[("q", namespace.map_or(self.search.as_str(), Name::as_str))])
+        match namespace.map_or(self.search.as_str(), Name::as_str) {
+            "" => String::new(),
+            name => query(&[("q", name)]),
+        }
     }
 
     fn is_empty(&self) -> bool {
