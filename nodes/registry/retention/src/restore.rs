@@ -4,7 +4,7 @@ mod forget;
 mod losses;
 mod undo;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
@@ -92,6 +92,29 @@ impl Retention {
 
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
+        let mut removals = self.removals().await?;
+
+        // An image that a client has deleted since returns only by the history, and a collection may have taken it.
+        let deleted = removals.iter().filter(|note| note.is_deletion());
+        let deleted: HashSet<_> = deleted
+            .map(|note| (&note.repository, &note.digest))
+            .collect();
+        let needed_file = |note: &ImageNote| {
+            if deleted.contains(&(&note.repository, &note.digest)) {
+                layout::blob_data(&note.digest)
+            } else {
+                layout::revision_link(&note.repository, &note.digest)
+            }
+        };
+
+        let manifests: Vec<StorePath> = removals.iter().map(needed_file).collect();
+        let mut exist = self.store().which_exist(&manifests).await?.into_iter();
+        removals.retain(|_| exist.next() == Some(true));
+        Ok(removals)
+    }
+
+    /// The removed tags whose undo has not ended, each as it was removed last.
+    async fn removals(&self) -> Result<Vec<ImageNote>, RegistryError> {
         let notes = self.running_undos().await?;
 
         // A later removal of a tag replaces the earlier one in the map.
@@ -135,7 +158,7 @@ impl Retention {
         selected: &[TagSelection],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let mut removals = self.unless_interrupted(self.restorable()).await??;
+        let mut removals = self.unless_interrupted(self.removals()).await??;
 
         // A deleted manifest returns only with a proof that its repository had it. Notes that are not selected count, too.
         let mut deleted = BTreeMap::<Name, FormerManifests>::new();
