@@ -23,6 +23,10 @@ pub struct Request {
 impl Request {
     /// Reads the next request of a connection. Bytes that are not HTTP are [`ErrorKind::InvalidData`].
     pub(crate) fn read(reader: &mut dyn BufRead) -> io::Result<Self> {
+        Self::read_head(reader)?.read_body(reader)
+    }
+
+    pub(crate) fn read_head(reader: &mut dyn BufRead) -> io::Result<Self> {
         // The hello of a TLS client has no end of line to wait for.
         let first = reader.fill_buf()?.first();
         if first.is_some_and(|byte| !byte.is_ascii_uppercase()) {
@@ -47,14 +51,18 @@ impl Request {
             let header = (name.to_ascii_lowercase(), value.trim().to_owned());
             request.headers.push(header);
         }
-        if request.header("transfer-encoding") == Some("chunked") {
-            request.body = read_chunks(reader)?;
-            return Ok(request);
-        }
-        let length = request.header("content-length").unwrap_or("0").parse();
-        request.body = vec![0; length.or(Err(ErrorKind::InvalidData))?];
-        reader.read_exact(&mut request.body)?;
         Ok(request)
+    }
+
+    pub(crate) fn read_body(mut self, reader: &mut dyn BufRead) -> io::Result<Self> {
+        if self.header("transfer-encoding") == Some("chunked") {
+            self.body = read_chunks(reader)?;
+            return Ok(self);
+        }
+        let length = self.header("content-length").unwrap_or("0").parse();
+        self.body = vec![0; length.or(Err(ErrorKind::InvalidData))?];
+        reader.read_exact(&mut self.body)?;
+        Ok(self)
     }
 
     pub(crate) fn without_large_body(mut self) -> Self {

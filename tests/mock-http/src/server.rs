@@ -136,6 +136,17 @@ impl Drop for MockServer {
     }
 }
 
+/// Amazon's SDK for Go would wait a second for `100 Continue` before each part.
+fn read_request(reader: &mut BufReader<Box<dyn Connection>>) -> io::Result<Request> {
+    let request = Request::read_head(reader)?;
+    if request.header("expect").is_some() && request.header("x-amz-date").is_some() {
+        reader
+            .get_mut()
+            .write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;
+    }
+    request.read_body(reader)
+}
+
 fn serve(
     connection: Box<dyn Connection>,
     respond: &dyn Fn(&Request) -> Response,
@@ -143,7 +154,7 @@ fn serve(
 ) -> io::Result<()> {
     let mut reader = BufReader::new(connection);
     loop {
-        let request = match Request::read(&mut reader) {
+        let request = match read_request(&mut reader) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 return Response::new(400).send(&Request::default(), reader.get_mut());
             }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lru::LruCache;
@@ -65,6 +65,8 @@ pub struct Bucket {
     pub(crate) requires_fences: AtomicBool,
     /// Each range of a long list holds a permit for each millisecond that a page takes.
     pub(crate) listing_millis: Semaphore,
+    /// The parts that each upload may have in flight. It depends on the link to the store, so a new chunk need not find it again.
+    pub(crate) part_window: Arc<AtomicUsize>,
     memory: Arc<Semaphore>,
     memory_units: u32,
 }
@@ -81,6 +83,7 @@ impl Bucket {
             has_conditional_copies: OnceCell::new(),
             requires_fences: AtomicBool::new(false),
             listing_millis: Semaphore::new(crate::list::LISTING_MILLIS.into()),
+            part_window: Arc::default(),
             memory: Arc::new(Semaphore::new(memory_units as usize)),
             memory_units,
         }

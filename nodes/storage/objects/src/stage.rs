@@ -58,12 +58,11 @@ impl ObjectStage {
     pub(crate) fn new(service: &Arc<dyn ObjectService>, hint: &str) -> Result<Self, StoreError> {
         let staging_key = format!("{hint}.{}", uuid::Uuid::new_v4().simple());
         let key = service.bucket().keys.staged(&staging_key);
-        let profile = &service.bucket().profile;
         Ok(Self {
             service: Arc::clone(service),
             staging_key,
             key: key.ok_or(StoreError::Damaged)?,
-            part_size: profile.part_size,
+            part_size: service.bucket().profile.part_size,
             spilled: SpilledBytes::new(service),
             tail: BytesMut::new(),
             tail_since: Instant::now(),
@@ -72,7 +71,7 @@ impl ObjectStage {
             large: None,
             parts: 0,
             tasks: PartTasks::default(),
-            window: PartWindow::new(profile),
+            window: PartWindow::new(service.bucket()),
             is_written: false,
         })
     }

@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::part_tasks::PartTasks;
-use crate::{Bucket, Failure, ServiceProfile};
+use crate::{Bucket, Failure};
 
-/// The parts in flight at the start, which need no shared memory.
+/// The least parts in flight, which need no shared memory.
 const OWN_PARTS: usize = 2;
 
 /// A part that takes longer shows that the link or the store is the limit. More parts would only run into their timeouts.
@@ -39,7 +39,8 @@ pub(super) struct PartSlot {
 }
 
 impl PartWindow {
-    pub(super) fn new(profile: &ServiceProfile) -> Self {
+    pub(super) fn new(bucket: &Bucket) -> Self {
+        let profile = &bucket.profile;
         let (least, most) = if profile.needs_parts_in_order {
             (1, 1)
         } else {
@@ -47,7 +48,7 @@ impl PartWindow {
             (OWN_PARTS, OWN_PARTS + BUFFERS.limit() / profile.part_size)
         };
         Self {
-            size: Arc::new(AtomicUsize::new(least)),
+            size: Arc::clone(&bucket.part_window),
             least,
             most,
             own: Arc::new(Semaphore::new(least)),
@@ -62,7 +63,7 @@ impl PartWindow {
         reserved: &mut Reservation,
     ) -> Result<PartSlot, Failure> {
         while let in_flight = tasks.in_flight()?
-            && in_flight >= self.size.load(Ordering::Relaxed)
+            && in_flight >= self.size.load(Ordering::Relaxed).max(self.least)
         {
             tasks.wait_below(in_flight).await?;
         }
@@ -93,7 +94,11 @@ impl PartSlot {
         let is_quick = self.taken_at.elapsed() < QUICK;
         self.size
             .update(Ordering::Relaxed, Ordering::Relaxed, |size| {
-                let wanted = if is_quick { size + 2 } else { size / 2 };
+                let wanted = if is_quick {
+                    size.max(self.least) + 2
+                } else {
+                    size / 2
+                };
                 wanted.clamp(self.least, self.most)
             });
     }
@@ -102,7 +107,7 @@ impl PartSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ObjectKeys, SentPart};
+    use crate::{ObjectKeys, SentPart, ServiceProfile};
 
     const PROFILE: ServiceProfile = ServiceProfile {
         name: "test",
@@ -122,7 +127,7 @@ mod tests {
 
     /// Sends parts that each take this time, and returns the most that were in flight.
     async fn upload(bucket: &Bucket, parts: u32, each: Duration) -> usize {
-        let (window, mut tasks) = (PartWindow::new(&bucket.profile), PartTasks::default());
+        let (window, mut tasks) = (PartWindow::new(bucket), PartTasks::default());
         let mut most = 0;
         for index in 0..parts {
             tokio::time::sleep(ARRIVES_IN).await;
@@ -149,8 +154,9 @@ mod tests {
     async fn only_quick_parts_widen_the_window_and_uploads_share_the_memory() {
         let bucket = Bucket::new(PROFILE, ObjectKeys::new(""));
         let quick = Duration::from_millis(200);
-        assert_eq!(upload(&bucket, 100, quick).await, 14);
         assert_eq!(upload(&bucket, 100, 2 * QUICK).await, 2);
+        assert_eq!(upload(&bucket, 100, quick).await, 14);
+        assert_eq!(upload(&bucket, 4, quick).await, 4, "the next chunk");
 
         let later = async {
             tokio::time::sleep(10 * quick).await;
