@@ -77,6 +77,17 @@ fn a_layer_that_can_never_fit_is_refused_before_its_end() {
 }
 
 #[test]
+fn such_a_refusal_frees_the_earlier_chunks() {
+    let registry =
+        Registry::roadstead(Options::default().yaml("quotas: [{prefix: team, limit: 1MB}]\n"));
+    let (app, chunk) = (registry.repository("team/app"), pattern(600_000));
+
+    let first = app.patch(&app.open_upload(), &chunk).expect_status(202);
+    app.patch(first.location(), &chunk).expect_status(403);
+    registry.client().get(first.location()).expect_status(404);
+}
+
+#[test]
 fn a_fast_push_gets_many_connections_to_a_store_that_limits_each() {
     let bucket = MockBucket::start(BucketOptions {
         rate: Some(5_000_000),

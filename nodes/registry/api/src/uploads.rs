@@ -42,7 +42,7 @@ pub(crate) async fn open(
     quota::explained(api, request, has_space).await?;
     if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
         let digest = valid_digest(digest)?;
-        admit_length(api, request, name, 0).await?;
+        admit_length(api, request, name, None).await?;
         let pushed = content.uploads.push_whole(name, &digest, body).await;
         quota::explained(api, request, pushed).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
@@ -77,7 +77,7 @@ pub(crate) async fn answer(
     match request.method {
         Method::PATCH => {
             let chunk = chunk(api, request, &upload, body)?;
-            admit_length(api, request, name, upload.state.offset).await?;
+            admit_length(api, request, name, Some(&upload)).await?;
             let appended = uploads.append(upload.clone(), chunk).await;
             let upload = explained(api, request, &upload, appended).await?;
             Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
@@ -103,7 +103,7 @@ async fn complete(
     let digest = valid_digest(digest)?;
     let chunk = chunk(api, request, &upload, body)?;
     let uploads = &api.registry.content.uploads;
-    admit_length(api, request, name, upload.state.offset).await?;
+    admit_length(api, request, name, Some(&upload)).await?;
     let completed = uploads.complete(upload.clone(), &digest, chunk).await;
     explained(api, request, &upload, completed).await?;
     api.notify_blob(request, EventKind::Push, name, &digest, None)
@@ -111,13 +111,14 @@ async fn complete(
     created(api, request, name, &digest).await
 }
 
-/// Refuses a body that begins at this offset by its announced length, before the client has sent it.
+/// Refuses a body by its announced length, before the client has sent it. That ends its session, and frees the earlier chunks.
 async fn admit_length(
     api: &Api,
     request: &ApiRequest,
     name: &Name,
-    offset: u64,
+    upload: Option<&UploadSession>,
 ) -> Result<(), ErrorResponse> {
+    let offset = upload.map_or(0, |upload| upload.state.offset);
     let of_gateway = request.headers.get(UPLOAD_END);
     let of_gateway = of_gateway.and_then(|end| end.to_str().ok()?.parse().ok());
     let of_client = request.content_length().filter(|length| *length > 0);
@@ -128,7 +129,13 @@ async fn admit_length(
         return Ok(());
     };
 
-    let admitted = api.registry.content.uploads.admit_length(name, end).await;
+    let uploads = &api.registry.content.uploads;
+    let admitted = uploads.admit_length(name, end).await;
+    if let (Some(upload), Err(error)) = (upload, &admitted)
+        && error.is_too_large()
+    {
+        Box::pin(uploads.abandon(&upload.origin, offset)).await;
+    }
     Box::pin(quota::explained(api, request, admitted)).await
 }
 

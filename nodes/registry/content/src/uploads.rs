@@ -241,7 +241,7 @@ impl Uploads {
                 if self.await_publication(&origin.repository, digest).await
                     && self.confirm_completed(&origin, digest).await.is_ok()
                 {
-                    return Ok(false);
+                    return Ok(true);
                 }
                 let sealed = self.sealed_segments(&origin, digest).await?;
 

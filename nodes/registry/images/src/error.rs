@@ -136,6 +136,11 @@ pub fn no_lease() -> RegistryError {
 }
 
 impl RegistryError {
+    /// Whether an upload is refused for its size, so that its bytes need not be kept.
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Self::BlobTooLarge { .. } | Self::QuotaExceeded(_))
+    }
+
     pub fn manifest_unknown(name: &Name, reference: &impl ToString, why: Missing) -> Self {
         Self::ManifestUnknown {
             name: name.clone(),

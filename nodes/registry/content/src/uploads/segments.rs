@@ -51,9 +51,7 @@ impl Uploads {
                 .await
             {
                 Ok(Some(staged)) if !staged.is_last => staged,
-                Err(
-                    error @ (RegistryError::BlobTooLarge { .. } | RegistryError::QuotaExceeded(_)),
-                ) => {
+                Err(error) if error.is_too_large() => {
                     self.abandon(origin, offset).await;
                     return Err(error);
                 }
