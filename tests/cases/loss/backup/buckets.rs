@@ -30,19 +30,26 @@ fn hold(proxy: &FaultProxy, text: &'static str, begin: impl FnOnce()) {
 fn a_backup_has_whole_images_although_tags_move_and_a_collection_runs() {
     roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
-    let registry = Registry::roadstead(Options::default().storage(seaweed.storage("live")));
+    let mut roots = ["first", "second", "third"].into_iter();
+    assert!(roots.any(|root| back_up_beside_changes(&seaweed, root)));
+}
+
+/// `false` if the collection has taken longer than the backup waits for the held request, so that nothing was tested.
+fn back_up_beside_changes(seaweed: &Seaweed, root: &str) -> bool {
+    let registry = Registry::roadstead(Options::default().storage(seaweed.storage(root)));
     let app = registry.repository("team/app");
     app.push("latest", &Image::new(0).build());
 
     let proxy = FaultProxy::to(seaweed.addr());
     let home = scratch();
-    let config = config_file(&home, "config.yml", &behind(&proxy, "live"));
+    let config = config_file(&home, "config.yml", &behind(&proxy, root));
     let target = home.path().join("backup");
     let last = Image::new(3).build();
 
-    std::thread::scope(|scope| {
+    let ended = std::thread::scope(|scope| {
+        let mut running = None;
         hold(&proxy, "_manifests%2Ftags", || {
-            drop(scope.spawn(|| backup(&config, &target).ok()));
+            running = Some(scope.spawn(|| backup(&config, &target).output()));
         });
         app.push("latest", &Image::new(1).build());
         app.push("v1", &Image::new(1).build());
@@ -51,9 +58,15 @@ fn a_backup_has_whole_images_although_tags_move_and_a_collection_runs() {
         app.push("latest", &last);
         collect(&registry);
         proxy.set(ProxyFault::None);
+        running.expect("begun").join().expect("an exit")
     });
 
+    if ended.stderr.contains("journal/: request has timed out") {
+        return false;
+    }
+    assert!(ended.status.success(), "{}", ended.stderr);
     assert_restores(&target, "team/app", "latest", &last);
+    true
 }
 
 #[test]
