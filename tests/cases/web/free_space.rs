@@ -1,5 +1,7 @@
 //! An administrator frees a full disk from the pages.
 
+use std::time::Duration;
+
 use roadstead_tests::{
     Answer, Image, Options, Registry, shorten_protocol_times, wait_for, wait_until,
 };
@@ -7,6 +9,7 @@ use roadstead_tests::{
 use super::{Guarded, Visitor, assert_in_order};
 use crate::cluster::nodes::DEADLINE;
 use crate::collecting::full::SmallDisk;
+use crate::failures::session::pause;
 
 const USAGE: &str = "/ui/-/usage";
 
@@ -35,6 +38,8 @@ fn a_full_disk_is_freed_by_giving_up_the_undo_of_a_deleted_repository() {
     app.push("v1", &kept);
     registry.repository("old").push("v1", &sized(3, 8));
     disk.fill();
+    // Within `gc.window`, a layer may belong to a push in progress.
+    pause(Duration::from_secs(3));
 
     let visitor = Visitor::anonymous(registry.client());
     visitor
