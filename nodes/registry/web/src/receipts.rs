@@ -4,8 +4,8 @@
 //! /roadstead/forms/<day>/<name>    a flag while the form is carried out; then a nonce, and the result in AES-256-GCM
 //! ```
 //! Name and key derive from the form, whose random id only the browser has. So the storage cannot reveal a result, which
-//! may be a new access token. A node keeps a receipt in its memory while the storage refuses it: deleting has to work on a
-//! full disk.
+//! may be a new access token. A node keeps a receipt in its memory until the storage takes it: deleting has to work in a
+//! full bucket.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +16,14 @@ use axum::body::Bytes;
 use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, MemoryDriver, Put, StoreError, StorePath};
+use roadstead_util::Backoff;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+/// As long as a session: a form that is left open overnight asks for another try.
+pub(crate) const FORM_LIFETIME: Duration = Duration::from_hours(12);
 
 /// The largest result lists some hundred tags.
 const RECEIPT_BYTES: usize = 1 << 20;
@@ -29,6 +34,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A form is accepted until the end of the day after its own. One more day allows for the clocks of other nodes.
 const KEPT_DAYS: u64 = 2;
+
+/// A repetition can do harm only after a new push. So a refused receipt follows soon after the storage has room again.
+const RETRIES: Backoff = Backoff::new(PAUSE, Duration::from_secs(2));
 
 /// The answer to a form that has changed something.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
@@ -120,6 +128,8 @@ pub(crate) struct Receipts {
     memory: Arc<dyn Driver>,
     /// The last day on which this node has removed the old receipts.
     cleaned: AtomicU64,
+    /// A full storage is tried with one receipt at a time.
+    retry_turn: Mutex<()>,
 }
 
 /// The right to carry out a form. End it with [`keep`](Self::keep) or [`release`](Self::release).
@@ -128,6 +138,7 @@ pub(crate) struct Claim {
     receipts: Arc<Receipts>,
     receipt: Receipt,
     is_in_storage: bool,
+    is_read_only: bool,
 }
 
 impl Receipts {
@@ -136,6 +147,7 @@ impl Receipts {
             storage,
             memory: Arc::new(MemoryDriver::new()),
             cleaned: AtomicU64::new(0),
+            retry_turn: Mutex::new(()),
         })
     }
 
@@ -154,6 +166,7 @@ impl Receipts {
             receipts: Arc::clone(self),
             receipt,
             is_in_storage: false,
+            is_read_only,
         };
         if is_read_only {
             return Ok(Ok(claim));
@@ -172,6 +185,15 @@ impl Receipts {
             }
         }
         Ok(Ok(claim))
+    }
+
+    /// Passes a result on to the other nodes, as soon as the storage takes it.
+    async fn store_later(self: Arc<Self>, path: StorePath, sealed: Bytes) {
+        let _turn = self.retry_turn.lock().await;
+        let mut pauses = RETRIES;
+        while self.storage.put_one(&path, sealed.clone()).await.is_err() {
+            sleep(pauses.next_delay()).await;
+        }
     }
 
     /// Removes the receipts of forms that are no longer accepted. It does so once a day.
@@ -218,11 +240,16 @@ impl Claim {
                     return;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not store the result of a form of the web UI; only this node can show it again");
+                    tracing::warn!(%error, "could not store the result of a form of the web UI; this node keeps it, and tries again");
                 }
             }
         }
-        let _infallible = memory.put_one(path, sealed).await;
+        let _infallible = memory.put_one(path, sealed.clone()).await;
+
+        if !self.is_read_only {
+            let storing = Arc::clone(&self.receipts).store_later(path.clone(), sealed);
+            tokio::spawn(timeout(FORM_LIFETIME, storing));
+        }
     }
 
     /// Lets the form be sent anew: it has changed nothing.

@@ -1,8 +1,6 @@
 //! Forms that change something. They are accepted only from this page: a form on another site would be sent with the
 //! visitor's session, or from a network that other sites cannot reach.
 
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -15,15 +13,13 @@ use sha2::Sha256;
 use uuid::Uuid;
 
 use super::{PageError, Visit};
+use crate::receipts::FORM_LIFETIME;
 
 /// A hundred selected tags with their digests take 20 KiB.
 const FORM_BYTES: usize = 64 << 10;
 
 /// The label under which the key is derived.
 const KEY: &str = "forms of the page, 1";
-
-/// As long as a session: a form that is left open overnight asks for another try.
-const LIFETIME: Duration = Duration::from_hours(12);
 
 /// Sent by browsers over TLS and to this machine (Fetch Metadata Request Headers).
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -146,7 +142,7 @@ fn is_same_origin(visit: &Visit) -> bool {
 
 /// Proves that the user of a form got it from this registry. All nodes accept it.
 pub(super) fn form_token(api: &Api, user: Option<&str>) -> String {
-    let expires = now(api).saturating_add(LIFETIME.as_secs());
+    let expires = now(api).saturating_add(FORM_LIFETIME.as_secs());
     let keys = api.registry.content.backend.keys().keys_for(KEY);
     let key = keys.first().copied().unwrap_or_default();
     let mac = signature(&key, user, expires).finalize().into_bytes();

@@ -1,3 +1,7 @@
+use std::sync::atomic::AtomicBool;
+
+use roadstead_storage_driver::{DriverCall, Intercepted, Interceptor, Operation};
+
 use super::*;
 
 const DAY: u64 = 20_000;
@@ -58,6 +62,39 @@ async fn a_node_that_cannot_write_remembers_its_results() {
     assert_eq!(node.storage.list_paths(&own::FORMS).await.unwrap(), []);
     let second = claim(&node, "a").await;
     assert_eq!(second.unwrap_err(), EarlierSending::Finished(result()));
+}
+
+#[derive(Debug)]
+struct Room(Arc<AtomicBool>);
+
+impl Interceptor for Room {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        sleep(Duration::from_millis(1)).await;
+        let is_write = matches!(call.operation, Operation::Put | Operation::PutNew);
+        if is_write && !self.0.load(Ordering::Relaxed) {
+            return Err(StoreError::Full(std::io::Error::other("no room")));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_nodes_learn_the_results_of_a_full_storage_when_it_has_room_again() {
+    let has_room = Arc::new(AtomicBool::new(false));
+    let room = Room(Arc::clone(&has_room));
+    let storage: Arc<dyn Driver> = Arc::new(Intercepted::with(Arc::new(MemoryDriver::new()), room));
+    let [one, other] = [Receipts::new(Arc::clone(&storage)), Receipts::new(storage)];
+    for id in ["a", "b"] {
+        claim(&one, id).await.unwrap().keep(&result()).await;
+    }
+    sleep(Duration::from_hours(1)).await;
+
+    has_room.store(true, Ordering::Relaxed);
+    sleep(Duration::from_secs(3)).await;
+    for id in ["a", "b"] {
+        let repeated = claim(&other, id).await;
+        assert_eq!(repeated.unwrap_err(), EarlierSending::Finished(result()));
+    }
 }
 
 #[tokio::test]
