@@ -1,8 +1,9 @@
 //! The search for references, tags and digests, and the numbers in the list of repositories.
 
-use roadstead_tests::{Image, Options, Registry};
+use roadstead_tests::{Image, Options, Registry, Seaweed, wait_until};
 
 use super::{Guarded, Visitor, assert_in_order};
+use crate::cluster::nodes::DEADLINE;
 
 /// The repositories and images that a search links to.
 #[track_caller]
@@ -86,4 +87,37 @@ fn images_are_found_only_where_the_visitor_may_pull() {
     for hidden in ["secret/a:v1", "registry/secret/a:v1", "registry/secret/a"] {
         assert_eq!(found(&bob, hidden), [""; 0], "{hidden}");
     }
+}
+
+#[test]
+fn a_repeated_search_in_a_bucket_remembers_the_names_and_still_finds_new_ones() {
+    let seaweed = Seaweed::start();
+    let registry = Registry::roadstead(Options::default().storage(seaweed.storage("searched")));
+    let image = Image::new(1).layers(1).layer_size(100).build();
+    for number in 0..51 {
+        let name = format!("team/app{number}");
+        registry.repository(&name).push("v1", &image);
+    }
+    let visitor = Visitor::anonymous(registry.client());
+    let remember_names = || {
+        wait_until("the names are remembered", DEADLINE, || {
+            let page = visitor.get("/ui/?q=app7").text();
+            page.contains("Only names were searched so far")
+        });
+    };
+
+    remember_names();
+    assert_eq!(found(&visitor, "app7"), ["team/app7"]);
+
+    registry.repository("team/app77").push("app7", &image);
+    let page = visitor.get("/ui/?q=app7").text();
+    let is_outdated = page.contains("from the last minute") && !page.contains("team/app77");
+    assert!(!is_outdated, "{page}");
+
+    remember_names();
+    let page = visitor.get("/ui/?q=app7");
+    assert_in_order(&page, &["?q=app7", "after=%3A", "Search further"]);
+    wait_until("the search goes on in the tags", DEADLINE, || {
+        found(&visitor, "app7&after=%3A") == ["team/app77:app7"]
+    });
 }

@@ -24,7 +24,7 @@ use crate::state::Api;
 /// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
 
-/// The storage is measured at most once in this time, whoever asks, and for at most this long.
+/// The storage is measured at most once in this time for all gateways, and for at most this long.
 const MEASURED_EVERY: Duration = Duration::from_secs(1);
 const MEASURED_WITHIN: Duration = Duration::from_secs(10);
 

@@ -10,6 +10,7 @@ mod image_rows;
 mod image_summary;
 pub(crate) mod latest_count;
 mod levels;
+mod names;
 mod parents;
 pub(crate) mod removal;
 mod search;
@@ -47,6 +48,7 @@ use crate::views::repositories::{Amount, RepositoryRow};
 use attachments::StoredReport;
 use image_list::ImageList;
 use image_summary::ImageSummary;
+use names::RememberedNames;
 use tag_page::AFTER_ATTACHMENTS;
 use tag_times::TagTimes;
 
@@ -141,6 +143,7 @@ pub(crate) struct Browser {
     reports: Refreshed<(Name, Digest), StoredReport>,
     /// The images that have a manifest as a part.
     parents: Refreshed<(Name, Digest), Findings>,
+    names: RememberedNames,
     deleted: Refreshed<(), BTreeSet<Name>>,
     views: Semaphore,
     pub counter: Arc<UsageCounter>,
@@ -159,6 +162,7 @@ impl Browser {
             due: refreshed("the decisions of retention", REPOSITORIES),
             reports: refreshed("a vulnerability report", REPORTS),
             parents: refreshed("the indexes of a platform", PLATFORMS),
+            names: RememberedNames::new(content),
             deleted: refreshed("the deleted repositories", 1),
             views: Semaphore::new(VIEWS),
             sizes: Refreshed::new(1, 1).with_warning(UsageCounter::FAILED),
@@ -181,6 +185,7 @@ impl Browser {
     pub(crate) fn tags_changed(&self, name: &Name) {
         self.times.outdate(name);
         self.untagged.forget(name);
+        self.names.forget();
     }
 
     /// Waits until a view may be made. Drop the permit before the response is sent, at the client's pace.
@@ -276,14 +281,16 @@ impl Browser {
     }
 }
 
-/// Visitors see their own deletions at once. Other changes appear with the next reading, so that a busy repository is not
+/// Visitors see their own deletions, and new repositories, at once. Other changes appear with the next reading, so that a busy repository is not
 /// read all the time.
 impl ChangeListener for Browser {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
-        if let ContentChange::Tags(context, _) = change
-            && context.cause == Cause::WebDeletion
-        {
-            self.tags_changed(&context.repository);
+        if let ContentChange::Tags(context, _) = change {
+            if context.cause == Cause::WebDeletion {
+                self.tags_changed(&context.repository);
+            } else {
+                self.names.expect(&context.repository);
+            }
         }
         Box::pin(async {})
     }

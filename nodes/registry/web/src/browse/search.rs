@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use roadstead_content::RegistryError;
-use roadstead_images::{ImageFinder, RepositoryFilter, SoughtDigest};
+use roadstead_images::{ImageFinder, Page, RepositoryFilter, SoughtDigest};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::revisions_like;
 use roadstead_storage_driver::{StorePath, layout};
@@ -133,6 +133,10 @@ impl Browser {
                 return Ok(found);
             }
         }
+        if let Some(found) = self.search_remembered_names(query, after, shown) {
+            return Ok(found);
+        }
+
         let names = self.search_names(after, shown, &by_name).await?;
         if !query.is_word || !query.names_image() || names.next.is_some() {
             return Ok(names);
@@ -147,6 +151,36 @@ impl Browser {
             ..self
                 .search_images(query, "", shown, &readable, within)
                 .await?
+        })
+    }
+
+    /// `None` also if no name matches: "none found" must not come from an outdated list.
+    fn search_remembered_names(
+        &self,
+        query: &SearchQuery,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+    ) -> Option<Listing> {
+        let names = self.names.get()?;
+        let is_match =
+            |name: &&Name| name.as_str() > after && query.matches(name) && shown.has(name);
+        let matching = names.iter().filter(is_match).take(ROWS + 1);
+        let page = Page::cut(matching.cloned().collect(), ROWS);
+        let last = page.items.last()?.to_string();
+
+        // The word was probably meant as a name. Trying it as a tag costs a request for each repository.
+        let skips_images = !page.more && query.is_word && query.names_image();
+        let next = if skips_images {
+            Some(IN_IMAGES.to_string())
+        } else {
+            page.more.then_some(last)
+        };
+        Some(Listing {
+            repositories: page.items,
+            next,
+            is_partial: skips_images,
+            is_remembered: true,
+            ..Listing::default()
         })
     }
 

@@ -51,6 +51,8 @@ pub(crate) struct Listing {
     pub next: Option<String>,
     /// The search ran out of time before it had seen all repositories, or filled the page.
     pub is_partial: bool,
+    /// The names are from a list of the last minute.
+    pub is_remembered: bool,
 }
 
 impl Listing {
