@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::{join, try_join, try_join_all};
+use futures::future::{join, try_join_all, try_join3};
 use roadstead_images::{Page, RegistryError, SMALL, Slot};
 use roadstead_oci::{Descriptor, Digest, Manifest, Name, Shape, Tag};
 use roadstead_util::REQUESTS_AT_ONCE;
@@ -47,10 +47,12 @@ impl Referrers {
     ) -> Result<Page<Descriptor>, RegistryError> {
         let slot = self.0.backend.slots.long_referrers();
         let fallback = Box::pin(self.fallback(name, query.subject));
-        let (mut candidates, pushed) = try_join(fallback, self.pushed(name, query.subject)).await?;
+        let pushed = self.pushed(name, query.subject);
+        let search = Box::pin(self.0.searched(name, false));
+        let (mut candidates, pushed, index) = try_join3(fallback, pushed, search).await?;
+
         candidates.extend(pushed.iter().cloned());
-        let (mut page, mut bytes, mut candidates_read) = (Page::default(), 0, 0);
-        if let Some(index) = self.0.searched(name, false).await? {
+        if let Some(index) = index {
             candidates.extend(index.referrers(query.subject, query.artifact_type));
         }
         candidates.retain(|it| Some(it.as_str()) > query.last);
@@ -62,6 +64,10 @@ impl Referrers {
         } else {
             AT_ONCE
         };
+
+        let mut page = Page::default();
+        let mut bytes = 0;
+        let mut candidates_read = 0;
         for some in candidates.chunks(at_once) {
             let lookups = some
                 .iter()
