@@ -1,12 +1,12 @@
 //! The local directories of a process. Nothing is created in them: it would belong to the user of the check.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use roadstead_config::{Config, DiskCacheSettings};
 use roadstead_server::storage::local_directory;
 use roadstead_storage_driver::DiskSpace;
-use roadstead_util::format_size;
+use roadstead_util::{format_size, permission_remedy};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
@@ -34,11 +34,20 @@ pub(crate) fn check(config: &Config) -> Vec<Finding> {
 }
 
 /// The remedy for a directory that this user may not write to.
-pub(crate) fn allow_writing() -> String {
-    let user = rustix::process::geteuid().as_raw();
-    format!(
-        "give it to the server's user, on a writable file system; this check ran as user {user}"
-    )
+pub(crate) fn allow_writing(directory: &Path) -> String {
+    let is_read_only = directory
+        .ancestors()
+        .map(|ancestor| access(ancestor, Access::WRITE_OK))
+        .find(|tried| *tried != Err(Errno::NOENT))
+        == Some(Err(Errno::ROFS));
+    let refusal = if is_read_only {
+        ErrorKind::ReadOnlyFilesystem
+    } else {
+        ErrorKind::PermissionDenied
+    };
+
+    permission_remedy(directory, refusal)
+        .unwrap_or_else(|| "give it to the server's user".to_owned())
 }
 
 /// The remedy for a [`dangling_link`].
@@ -87,7 +96,7 @@ pub(crate) fn writable(directory: &Path) -> Checked {
         return failed(link, MOUNT);
     }
     let state = match nearest_writable(directory) {
-        Err(error) => return failed(error, allow_writing()),
+        Err(error) => return failed(error, allow_writing(directory)),
         Ok(_) if directory.is_dir() => "is writable",
         Ok(_) => "does not exist yet; the start can create it",
     };

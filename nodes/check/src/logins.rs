@@ -78,8 +78,8 @@ fn missing_users(path: &Path) -> Checked {
                 directory.detail
             ),
             format!(
-                "correct auth.htpasswd.path, or create the file with `roadstead htpasswd`; or, for the directory, {}",
-                allow_writing()
+                "correct auth.htpasswd.path, or create the file with `roadstead htpasswd`; as for its directory: {}",
+                allow_writing(path.parent().unwrap_or(path))
             ),
         );
     }

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use roadstead_util::with_permission_remedy;
 use rustix::fs::OFlags;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -110,7 +111,8 @@ fn read(path: &Path, largest: u64) -> Result<(Vec<u8>, Metadata), FileFault> {
     // Without this flag, opening a pipe waits for a writer.
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let opened = File::options().read(true).custom_flags(flags).open(path);
-    let file = opened.map_err(FileFault::Unreadable)?;
+    let file =
+        opened.map_err(|error| FileFault::Unreadable(with_permission_remedy(path, error)))?;
     let metadata = file.metadata().map_err(FileFault::Unreadable)?;
     if metadata.is_dir() {
         return Err(FileFault::Directory);

@@ -18,6 +18,7 @@ use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::permission_remedy;
 use tokio::time::timeout;
 
 use crate::{caller, progress};
@@ -251,6 +252,13 @@ fn check_is_store(root: &Path) -> Result<()> {
         Err(error) if std::fs::metadata(root.join("roadstead")).is_err() => error,
         _ => return Ok(()),
     };
+
+    if let Some(remedy) = permission_remedy(root, error.kind()) {
+        bail!(
+            "storage.filesystem.rootdirectory: {} cannot be read: {error}; {remedy}",
+            root.display()
+        );
+    }
     bail!(
         "storage.filesystem.rootdirectory: {} has no content of a registry ({}: {error}); check the path, and whether the volume is mounted",
         root.display(),

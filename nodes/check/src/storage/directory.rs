@@ -13,6 +13,7 @@ use roadstead_storage_driver::{
     Driver, FencedPut, FencingToken, FilesystemDriver, PublishAttempt, Put, StoreError, StorePath,
     layout, possible_homes, unwritable_directories,
 };
+use roadstead_util::permission_remedy;
 use tokio::task::spawn_blocking;
 
 use super::READ_ONLY;
@@ -55,7 +56,7 @@ pub(super) async fn check(root: &Path, config: &Config, limit: Duration) -> Vec<
     let scratch = match within(limit, creating).await {
         Ok(scratch) => scratch,
         Err(error) => {
-            findings.push(Finding::failed(WRITE, error, allow_writing()));
+            findings.push(Finding::failed(WRITE, error, allow_writing(root)));
             return findings;
         }
     };
@@ -86,7 +87,8 @@ fn listed(root: &Path, is_read_only: bool) -> Checked {
         None => Ok(format!("the directory {shown}")),
         Some((path, error)) => failed(
             format!("{} cannot be read: {error}", path.display()),
-            "correct storage.filesystem.rootdirectory, or let the server's user read the directory",
+            permission_remedy(&path, error.kind())
+                .unwrap_or_else(|| "correct storage.filesystem.rootdirectory".to_owned()),
         ),
     }
 }
@@ -103,7 +105,7 @@ fn permissions(root: &Path) -> Checked {
         .collect();
     if !refused.is_empty() {
         let detail = format!("pushes will fail: {} cannot be written", refused.join(", "));
-        return failed(detail, allow_writing());
+        return failed(detail, allow_writing(root));
     }
     let all_writable = "the directories of blobs, repositories and uploads are writable; those of single digests were not tried";
     match survey(root) {
@@ -113,7 +115,7 @@ fn permissions(root: &Path) -> Checked {
         )),
         Survey::Refused(first) => failed(
             format!("some pushes will fail: {first}; further directories were not tried"),
-            allow_writing() + "; `chown -R` on the root also mends the others",
+            allow_writing(root),
         ),
         Survey::Dangling(link) => failed(format!("some pushes will fail: {link}"), MOUNT),
     }
@@ -136,7 +138,7 @@ fn records(root: &Path) -> Option<Finding> {
     let usual = root.join("roadstead");
     if !usual.is_dir() && is_refused(root) {
         let detail = format!("{} cannot be created: {EFFECT}", usual.display());
-        let found = Finding::warning(NAME, detail, format!("create it, and {}", allow_writing()));
+        let found = Finding::warning(NAME, detail, allow_writing(&usual));
         return (home_of_start(root) != usual).then_some(found);
     }
     let entries = std::fs::read_dir(&usual).into_iter().flatten().flatten();
@@ -152,7 +154,7 @@ fn records(root: &Path) -> Option<Finding> {
         return None;
     }
     let detail = format!("{} cannot be written: {EFFECT}", refused.display());
-    Some(Finding::failed(NAME, detail, allow_writing()))
+    Some(Finding::failed(NAME, detail, allow_writing(&refused)))
 }
 
 /// The directory of one check.
@@ -203,14 +205,15 @@ impl Scratch {
 }
 
 async fn operations(root: PathBuf, limit: Duration) -> Vec<Finding> {
+    let path = root.clone();
     let opening = async {
-        spawn_blocking(move || FilesystemDriver::open(&root))
+        spawn_blocking(move || FilesystemDriver::open(&path))
             .await?
             .map_err(io::Error::other)
     };
     let driver = match within(limit, opening).await {
         Ok(driver) => driver,
-        Err(error) => return vec![Finding::failed(WRITE, error, allow_writing())],
+        Err(error) => return vec![Finding::failed(WRITE, error, allow_writing(&root))],
     };
     let finding = |name: &str, purpose: &str, ended: Result<(), String>| match ended {
         Ok(()) => Finding::passed(name, purpose),

@@ -180,7 +180,7 @@ fn parsed<T>(path: &Path, parse: Parse<T>, content: &[u8]) -> Result<T, WatchedF
 pub(crate) fn io_error(path: &Path, source: io::Error) -> WatchedFileError {
     WatchedFileError::Read(roadstead_pem::FileError {
         path: path.to_owned(),
-        fault: FileFault::Unreadable(source),
+        fault: FileFault::Unreadable(roadstead_util::with_permission_remedy(path, source)),
     })
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use roadstead_config::MAX_BYTES;
+use roadstead_util::with_permission_remedy;
 
 /// A pipe or a terminal may never end. A program at the other end of a pipe needs a moment to start.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,9 +19,10 @@ pub(super) fn read(path: &Path) -> Result<String> {
 }
 
 fn read_within(path: &Path, within: Duration) -> Result<String> {
-    let metadata = std::fs::metadata(path)?;
+    let explain = |error| with_permission_remedy(path, error);
+    let metadata = std::fs::metadata(path).map_err(explain)?;
     if metadata.is_file() || metadata.is_dir() {
-        return read_bounded(File::open(path)?);
+        return read_bounded(File::open(path).map_err(explain)?);
     }
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();

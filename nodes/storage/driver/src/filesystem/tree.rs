@@ -29,7 +29,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_oci::Digest;
-use roadstead_util::Clock;
+use roadstead_util::{Clock, permission_remedy};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
@@ -49,11 +49,12 @@ const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o777);
 
 /// Why a root cannot be used. The text includes the cause.
 #[derive(Debug, thiserror::Error)]
-#[error("storage.filesystem.rootdirectory: {}: {reason}: {cause}", root.display())]
+#[error("storage.filesystem.rootdirectory: {}: {reason}: {cause}{}", root.display(), .remedy.as_ref().map_or_default(|remedy| format!("; {remedy}")))]
 pub struct OpenRootError {
     root: PathBuf,
     reason: &'static str,
     cause: io::Error,
+    remedy: Option<String>,
 }
 
 impl OpenRootError {
@@ -114,6 +115,7 @@ impl Tree {
             move |cause: io::Error| OpenRootError {
                 root: path.to_owned(),
                 reason,
+                remedy: permission_remedy(path, cause.kind()),
                 cause,
             }
         };
@@ -158,11 +160,12 @@ impl Tree {
             .map_err(|error| failed("cannot be looked through")(io::Error::other(error)))?;
         if writable {
             // Pulls and removals work without these directories, and a write creates them.
-            tree.lend(0, || tree.prepare()).unless_full().map_err(|error| {
-                failed("cannot be written (storage.maintenance.readonly serves a store without writing to it)")(
-                    io::Error::other(error),
-                )
-            })?;
+            tree.lend(0, || tree.prepare())
+                .unless_full()
+                .map_err(|error| OpenRootError {
+                    remedy: permissions::write_remedy(path, &error),
+                    ..failed("cannot be written")(io::Error::other(error))
+                })?;
             tree.warn_of_unwritable_directories();
         }
         Ok(tree)

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use roadstead_util::permission_remedy;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
@@ -46,6 +47,21 @@ fn refused(root: &Path, directory: &'static str) -> Option<&'static str> {
             _ => return None,
         }
     }
+}
+
+/// The remedy if the storage with this root has refused a write. Blocks.
+pub(super) fn write_remedy(root: &Path, error: &StoreError) -> Option<String> {
+    let StoreError::ReadOnly(cause) = error else {
+        return None;
+    };
+
+    let remedy = permission_remedy(root, cause.kind())?;
+    if cause.kind() == io::ErrorKind::ReadOnlyFilesystem {
+        return Some(format!(
+            "{remedy}. To serve only pulls, set storage.maintenance.readonly.enabled"
+        ));
+    }
+    Some(remedy)
 }
 
 /// The error of a write to this path. A refused one names the path, whose permissions an operator has to change.

@@ -38,6 +38,7 @@ impl Tree {
             root: self.path.clone(),
             reason: "a cluster would lose tags here, so use NFS, a bucket, or a single registry. The file system cannot replace an open file in one step",
             cause,
+            remedy: None,
         })
     }
 
