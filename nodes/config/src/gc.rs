@@ -17,8 +17,8 @@ pub struct GcSettings {
     pub interval: Option<Duration>,
     /// `grace` (duration): grace period: younger content is not removed. Default: `24h`.
     pub grace: Duration,
-    /// `window` (duration): longest time of a push, from the first "layer exists" to its manifest. If you write it,
-    /// `garbage-collect` waits that long, like a scheduled collection. Default: `24h`.
+    /// `window` (duration): longest time of a push, from the first "layer exists" to its manifest. With another value
+    /// than the default, `garbage-collect` waits that long, like a scheduled collection. Default: `24h`.
     pub window: Duration,
     /// `untagged` (boolean): also removes untagged manifests, unless they refer to one that stays. Default: false.
     pub untagged: bool,
@@ -35,6 +35,11 @@ impl Default for GcSettings {
 }
 
 impl GcSettings {
+    /// Whether `window` has its default, written or not.
+    pub fn has_default_window(&self) -> bool {
+        self.window == DAY
+    }
+
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let gc = &mut reader.below("gc");
         Self {

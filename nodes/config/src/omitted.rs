@@ -4,7 +4,6 @@ use crate::reader::SettingReader;
 
 /// Which of these settings have their default because they are not written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each setting")]
 pub struct OmittedSettings {
     /// A web UI that is off by default tells its visitors how to turn it on.
     pub ui_enabled: bool,
@@ -12,8 +11,6 @@ pub struct OmittedSettings {
     pub retention_undo: bool,
     /// The default shortens the protection by no earlier pull or mark.
     pub retention_in_use: bool,
-    /// The default makes no command wait.
-    pub gc_window: bool,
 }
 
 impl OmittedSettings {
@@ -21,7 +18,6 @@ impl OmittedSettings {
         let lacks = |key| !reader.is_set(key);
         let has_retention = !reader.is_blank("retention");
         Self {
-            gc_window: lacks("gc.window"),
             ui_enabled: lacks("ui.enabled"),
             retention_undo: has_retention && lacks("retention.undo") && lacks("history.undo"),
             retention_in_use: has_retention && lacks("retention.inuse"),

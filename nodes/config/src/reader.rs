@@ -204,6 +204,13 @@ impl<'a> SettingReader<'a> {
     /// As [`read`](Self::read), for a period that needs a unit.
     pub(crate) fn period(&mut self, key: &str, parse: Parse<Duration>) -> Option<Duration> {
         let found = self.located(key)?;
+        if KEEPING_PERIODS.iter().any(|name| key.ends_with(name))
+            && let Some(reason) = scalar::minutes_or_months(found.text)
+        {
+            self.suspect(&found, reason);
+            return None;
+        }
+
         let Some(reason) = scalar::missing_unit(found.text) else {
             return self.parse(&found, parse);
         };
@@ -422,6 +429,9 @@ pub(crate) fn texts_of<'a>(key: &str, list: &'a ConfigNode) -> Vec<LocatedText<'
         })
         .collect()
 }
+
+/// These keep images, often for months. Minutes in their place would remove nearly all.
+const KEEPING_PERIODS: [&str; 4] = ["pushedwithin", "pulledwithin", "inuse", "undo"];
 
 /// A period of hours or days: for a number without a unit, the message does not suggest milliseconds.
 pub(crate) fn long_period(text: &str) -> Result<Duration, InvalidValue> {

@@ -214,6 +214,25 @@ mod tests {
     }
 
     #[test]
+    fn minutes_that_may_be_meant_as_months_are_doubtful() {
+        for (period, criteria) in [
+            ("", "pushedwithin: 6m"),
+            ("", "pulledwithin: 6m"),
+            ("inuse: 6m,", "newest: 1"),
+            ("undo: 6m,", "newest: 1"),
+        ] {
+            let rule = format!("{{repositories: [a], tags: [v*], keep: {{{criteria}}}}}");
+            let mistakes = load(&format!("{{{period} rules: [{rule}]}}")).unwrap_err();
+            assert!(mistakes.contains("write 180d"), "{mistakes}");
+        }
+
+        for (text, minutes) in [("6min", 6), ("90m", 90), ("1h6m", 66)] {
+            let read = keep(&format!("{{pushedwithin: {text}}}")).unwrap();
+            assert_eq!(read.pushed_within, Some(Duration::from_mins(minutes)));
+        }
+    }
+
+    #[test]
     fn nothing_is_removed_by_default() {
         assert_eq!(load(""), Ok(None));
         let mistakes = load("{interval: 1h}").unwrap_err();

@@ -285,7 +285,7 @@ fn each_node_and_the_gateway_take_commands() {
 
 #[test]
 fn waiting_commands_send_heartbeats_and_hold_up_no_other_and_no_stop() {
-    let mut guarded = guarded(&["root"], &format!("gc: {{grace: 0, window: 24h}}{RULES}"));
+    let mut guarded = guarded(&["root"], &format!("gc: {{grace: 0, window: 25h}}{RULES}"));
     assert_eq!(guarded.push_blob("root", "app", "garbage").1, 201);
     let collect = || {
         let call = Client::new(&guarded.registry.url()).call("POST", "/ui/-/command");

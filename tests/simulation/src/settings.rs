@@ -271,7 +271,7 @@ pub(crate) fn one_of<T: Clone>(choices: &[T]) -> T {
 fn text(duration: Duration) -> Value {
     match duration.as_secs() {
         seconds if seconds.is_multiple_of(3_600) => format!("{}h", seconds / 3_600).into(),
-        seconds if seconds.is_multiple_of(60) => format!("{}m", seconds / 60).into(),
+        seconds if seconds.is_multiple_of(60) => format!("{}min", seconds / 60).into(),
         seconds => format!("{seconds}s").into(),
     }
 }

@@ -12,7 +12,8 @@ const OBJECTS: &str = "this storage driver is not supported by this version yet;
      copy what lies under docker/registry/v2 there";
 
 pub(super) const KEYS: &[KeyRow] = &[
-    // `version` (`0.1`): version of the format; cannot be set by an environment variable. Required.
+    // `version` (`0.1`): version of the format; cannot be set by an environment variable. Required unless the file has
+    // `cluster.machines`.
     used("version"),
     // Logging.
     used("loglevel"),

@@ -241,6 +241,18 @@ pub(crate) fn missing_unit(text: &str) -> Option<String> {
     ))
 }
 
+/// The remedy, if a period in minutes could be meant as months.
+pub(crate) fn minutes_or_months(text: &str) -> Option<String> {
+    /// People count longer periods in years.
+    const MOST_MONTHS: u32 = 36;
+
+    let number: u32 = text.trim().strip_suffix('m')?.trim_end().parse().ok()?;
+    (1..=MOST_MONTHS).contains(&number).then(|| {
+        let days = number * 30;
+        format!("counts minutes; write {days}d if you mean months, or else {number}min")
+    })
+}
+
 /// A period of the command line, with the units that settings have. The error is the remedy.
 pub fn parse_period(text: &str) -> Result<Duration, String> {
     let nanoseconds =
@@ -265,9 +277,10 @@ fn with_units(text: &str) -> Result<i128, InvalidValue> {
     let invalid = || {
         let unit = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let is_long = unit == "M"
-            || ["mo", "y"]
-                .iter()
-                .any(|it| unit.to_lowercase().starts_with(it));
+            || matches!(
+                unit.trim().to_lowercase().trim_end_matches('s'),
+                "mo" | "mon" | "month" | "y" | "yr" | "year"
+            );
         InvalidValue::new(if is_long {
             "is not a duration, since months and years differ in length; write days, as in 30d or 365d"
         } else {

@@ -108,11 +108,11 @@ impl Collector {
         self.requests(self.state.view().stamp.term).await.map(drop)
     }
 
-    /// Whether a command skips the push window: it has no timing option, and `gc.window` is not configured.
+    /// Whether a command skips the push window: it has no timing option, and `gc.window` has its default.
     ///
     /// Scripts that were written for the CNCF registry wait for their command, and must not hang for the default window of a day.
     pub(super) fn skips_window(&self, timing: CollectTiming) -> bool {
-        timing == CollectTiming::default() && self.backend.config.omitted.gc_window
+        timing == CollectTiming::default() && self.settings.has_default_window()
     }
 
     /// Requests a collection, and waits for its end. A command that was read before rejoins its request.

@@ -1,4 +1,4 @@
-//! `garbage-collect` with `--now`, or without a written `gc.window`: an ordinary run with a short wait, and without the objects of pushes in progress.
+//! `garbage-collect` with `--now`, or with the default `gc.window`: an ordinary run with a short wait, and without the objects of pushes in progress.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;

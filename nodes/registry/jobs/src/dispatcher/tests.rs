@@ -70,8 +70,7 @@ impl TestRegistry {
             untagged: false,
             ..GcSettings::default()
         };
-        let mut config = Config { gc, ..config };
-        config.omitted.gc_window = false;
+        let config = Config { gc, ..config };
         let registry = Content::open(Arc::clone(&store), service, config);
         let registry = Box::pin(registry).await.unwrap();
         let metrics = Metrics::new("1", system_clock()());
