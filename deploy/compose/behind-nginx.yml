@@ -9,6 +9,8 @@ services:
   registry:
     image: roadstead:latest
     restart: always
+    # Longer than http.draintimeout, so that running pushes can finish.
+    stop_grace_period: 75s
     environment:
       REGISTRY_AUTH: htpasswd
       REGISTRY_AUTH_HTPASSWD_PATH: /auth/htpasswd

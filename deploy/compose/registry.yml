@@ -7,6 +7,8 @@ services:
   registry:
     image: roadstead:latest
     restart: always
+    # Longer than http.draintimeout, so that running pushes can finish.
+    stop_grace_period: 75s
     ports:
       - "127.0.0.1:5000:5000"
     environment:

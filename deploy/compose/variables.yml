@@ -7,6 +7,8 @@ services:
   registry:
     image: roadstead:${MY_REG_TAG}
     restart: always
+    # Longer than http.draintimeout, so that running pushes can finish.
+    stop_grace_period: 75s
     ports:
       - "127.0.0.1:${MY_REG_PORT}:5000"
     volumes:

@@ -72,7 +72,7 @@ async fn respond(call: &Arc<GatewayCall>, body: Option<Incoming>) -> Response<Bo
         }
         RouteKind::Root => return responses::root(),
         RouteKind::Livez => return responses::live(),
-        RouteKind::Readyz => return responses::ready(gateway),
+        RouteKind::Readyz => return responses::ready(gateway, &call.headers),
         RouteKind::Other if is_own_health_check(call) => {
             return responses::plain(
                 StatusCode::LOOP_DETECTED,

@@ -14,7 +14,7 @@ pub fn redirect_router(gateway: Arc<Gateway>, port: u16) -> axum::Router {
     axum::Router::new().fallback(move |request: Request| {
         let response = match request.uri().path() {
             "/livez" => responses::live(),
-            "/readyz" => responses::ready(&gateway),
+            "/readyz" => responses::ready(&gateway, request.headers()),
             // Load balancers check `/` by default and reject a redirect.
             "/" if !responses::is_browser(request.headers()) => responses::root(),
             _other => redirect(&request, port),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use http::{Response, StatusCode, Uri, header};
+use http::{HeaderMap, Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use roadstead_admission::{REFUSED, Refusal};
 pub(crate) use roadstead_http_server::responses::{
@@ -98,8 +98,8 @@ pub(crate) fn root() -> Response<Body> {
 }
 
 /// Whether load balancers should send requests to this gateway.
-pub(crate) fn ready(gateway: &Gateway) -> Response<Body> {
-    let failing = if gateway.options.readiness.is_draining() {
+pub(crate) fn ready(gateway: &Gateway, headers: &HeaderMap) -> Response<Body> {
+    let failing = if gateway.options.readiness.is_draining(headers) {
         "draining"
     } else if !gateway.pool.any_healthy() {
         "nodes"

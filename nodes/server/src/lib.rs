@@ -30,6 +30,7 @@ pub use environment::{Environment, Platform, ThisMachine};
 pub use node::{Node, NodeStart, OfflineNode, ServingNode};
 pub use roadstead_api::{GatewayStatus, cluster_state, status};
 use roadstead_config::ProgramName;
+pub use roadstead_http_server::PROBE_AGENT;
 pub use roadstead_pulls::PullRecorder;
 pub use roadstead_web::{Caller, Right, remote};
 

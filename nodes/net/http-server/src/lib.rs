@@ -31,7 +31,7 @@ pub use axum::Router;
 pub use client_origin::{
     ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, is_trusted_peer, names_its_host,
 };
-pub use readiness::{GATEWAY_AGENT, Readiness};
+pub use readiness::{GATEWAY_AGENT, PROBE_AGENT, Readiness};
 pub use receipt::node_proof::{
     NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity, answer_challenge,
 };

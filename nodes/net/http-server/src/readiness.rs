@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::{HeaderMap, header};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -15,6 +16,9 @@ const CHECK_WINDOW: Duration = Duration::from_mins(1);
 
 /// The `User-Agent` of a gateway's checks. A gateway needs no lame-duck time: it repeats a request at another node.
 pub const GATEWAY_AGENT: &str = "roadstead-gateway";
+
+/// The `User-Agent` of the health checks inside a container. They route no requests, so a stopping server need not wait for them.
+pub const PROBE_AGENT: &str = "roadstead-probe";
 
 /// The state behind `/readyz`. A stopping server accepts connections until balancers have noticed. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -54,12 +58,14 @@ impl Readiness {
         self.drain.is_cancelled()
     }
 
-    /// The same for `/readyz`: records that a balancer checked.
-    pub fn is_draining(&self) -> bool {
-        let mut checked_at = self.checked_at.lock();
-        *checked_at = Some(Instant::now());
-        drop(checked_at);
-        self.drain.is_cancelled()
+    /// The same for a request to `/readyz` with these headers: records it if a balancer may have sent it.
+    pub fn is_draining(&self, headers: &HeaderMap) -> bool {
+        let agent = headers.get(header::USER_AGENT);
+        if !agent.is_some_and(|agent| agent == GATEWAY_AGENT || agent == PROBE_AGENT) {
+            *self.checked_at.lock() = Some(Instant::now());
+        }
+
+        self.is_stopping()
     }
 
     /// How long connections are accepted after the drain has begun.
@@ -84,10 +90,10 @@ mod tests {
         let drain = CancellationToken::new();
         let readiness = Readiness::new(drain.clone(), None);
         assert_eq!(readiness.lame_duck(), Duration::ZERO);
-        assert!(!readiness.is_draining());
+        assert!(!readiness.is_draining(&HeaderMap::new()));
         assert_eq!(readiness.lame_duck(), LAME_DUCK);
         drain.cancel();
-        assert!(readiness.is_draining());
+        assert!(readiness.is_draining(&HeaderMap::new()));
         tokio::time::sleep(CHECK_WINDOW).await;
         assert_eq!(readiness.lame_duck(), Duration::ZERO);
         let configured = Readiness::new(drain, Some(CHECK_WINDOW));

@@ -88,11 +88,7 @@ async fn readiness(api: &Api, request: &ApiRequest) -> Response<Body> {
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
-    let is_stopping = if request.is_gateway_check() {
-        api.options.readiness.is_stopping()
-    } else {
-        api.options.readiness.is_draining()
-    };
+    let is_stopping = api.options.readiness.is_draining(&request.headers);
     if is_stopping || api.backend().lease.is_draining() {
         failures.push("draining".to_owned());
     }
