@@ -199,6 +199,10 @@ fn text(status: &Value) -> String {
     ];
     let facts = facts.map(|(label, field)| [label.to_owned(), cell(status, field)]);
 
+    // The row of a machine stands for its gateway, its node and its member.
+    let mut other_parts = list(status, "parts").to_vec();
+    other_parts.retain(|part| part["machine"].is_null());
+
     let machine_fields = ["name", "state", "member", "version"];
     let part_fields = ["kind", "name", "state", "version"];
     let mut sections = vec![
@@ -210,7 +214,7 @@ fn text(status: &Value) -> String {
         ),
         problems.join("\n"),
         columns(&facts, [false; 2]),
-        table(part_fields, part_fields, list(status, "parts")),
+        table(part_fields, part_fields, &other_parts),
     ];
     sections.retain(|section| !section.is_empty());
     sections.join("\n\n")

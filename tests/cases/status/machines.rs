@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use roadstead_tests::gateway::unused_address;
 use roadstead_tests::{Client, Image, Machines, scratch, wait_until};
 
-use super::{wait_for_problem, wait_until_well};
+use super::{wait_for_problem, wait_for_status, wait_until_well};
 use crate::cluster::nodes::DEADLINE;
 
 fn set(machines: &mut Machines, machine: usize, name: &str, value: &str) {
@@ -42,6 +42,19 @@ fn the_status_begins_with_what_clients_get_while_machines_fail() {
 
     machines.run(0..3);
     wait_until_well(&config);
+}
+
+#[test]
+fn the_status_lists_each_machine_once() {
+    let machines = Machines::start(3, "");
+
+    let status = wait_for_status(&machines.config(), 0, &["All is well."]);
+
+    for entry in &machines.entries {
+        let rows = status.split(' ').filter(|word| word == entry);
+        assert_eq!(rows.count(), 1, "{status}");
+    }
+    assert!(!status.contains("KIND"), "{status}");
 }
 
 #[test]

@@ -81,7 +81,8 @@ impl Status {
     fn parts(&self) -> Vec<Value> {
         let mut parts = Vec::new();
         let mut add = |kind: &str, name: &str, state: &str, version: Option<&str>| {
-            parts.push(json!({"kind": kind, "name": name, "state": state, "version": version}));
+            let machine = self.machine_of(kind, name);
+            parts.push(json!({"kind": kind, "name": name, "state": state, "version": version, "machine": machine}));
         };
 
         for gateway in &self.gateways {
@@ -111,6 +112,18 @@ impl Status {
             add("peer", &peer.status.name, peer.state.label(), None);
         }
         parts
+    }
+
+    /// The machine that runs a part. Its gateway and its member have the machine's address, and its node has that for clients.
+    fn machine_of(&self, kind: &str, name: &str) -> Option<&String> {
+        let cluster = self.cluster.as_ref()?;
+        cluster.machines().find(|machine| match kind {
+            "gateway" | "member" => *machine == name,
+            "node" => cluster
+                .node_of(machine)
+                .is_some_and(|node| node.address == name),
+            _ => false,
+        })
     }
 }
 
