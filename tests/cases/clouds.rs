@@ -316,12 +316,10 @@ fn collected_while_no_server_runs(store: &dyn ObjectStore) {
     // The command asks the running registry, which keeps recent content.
     let asked = collect(&registry).env("REGISTRY_METADATA_DIR", "elsewhere");
     let output = asked.ok().text();
-    assert!(
-        output.contains("0 blobs and 0 manifests eligible"),
-        "{output}"
-    );
+    assert!(output.ends_with("freed 0 B"), "{output}");
     registry.stop();
-    let output = collect(&registry).ok().text();
+    let output = collect(&registry).arg("--dry-run").ok().text();
+    collect(&registry).ok();
     let config = deleted.config().digest.to_string();
     let expected = format!("blob eligible for deletion: {config}");
     assert!(output.contains(&expected), "{output}");

@@ -12,7 +12,7 @@ mod litter;
 mod notifications;
 mod now;
 mod read_only;
-mod requested;
+pub(crate) mod requested;
 mod scope;
 mod slow_pushes;
 mod writers;

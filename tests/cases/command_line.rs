@@ -2,6 +2,7 @@
 
 mod endpoints;
 mod json;
+mod typing;
 
 use std::path::Path;
 use std::process::{Command, Stdio};

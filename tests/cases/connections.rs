@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roadstead_tests::gateway::unused_address;
 use roadstead_tests::process::Process;
+use roadstead_tests::registry::command;
 use roadstead_tests::{Client, Gateway, Options, Registry, wait_until};
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -78,6 +79,17 @@ fn a_stopping_gateway_serves_until_balancers_have_noticed() {
 fn a_registry_without_health_checks_stops_at_once() {
     let mut registry = Registry::roadstead(Options::default());
     registry.client().get("/v2/").expect_status(200);
+    let stopped = Instant::now();
+    assert_eq!(registry.stop().code(), Some(0));
+    assert!(stopped.elapsed() < Duration::from_secs(5));
+}
+
+#[test]
+fn the_health_check_of_a_container_does_not_slow_a_stop() {
+    let mut registry = Registry::roadstead(Options::default());
+    let url = format!("{}/readyz", registry.url());
+    command().args(["probe", &url]).ok();
+
     let stopped = Instant::now();
     assert_eq!(registry.stop().code(), Some(0));
     assert!(stopped.elapsed() < Duration::from_secs(5));

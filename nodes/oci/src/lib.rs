@@ -28,7 +28,7 @@ pub use glob::{GlobKind, Globs, covers, is_name_pattern};
 pub use hash::{HashState, Hasher, StateError};
 pub use manifest::{Child, Descriptor, Manifest, ManifestError, Platform, Shape};
 pub use media_type::{MediaType, essence};
-pub use name::{Name, NameError};
+pub use name::{Name, NameError, split_host};
 pub use name_patterns::NamePatterns;
 pub use range::{ByteRange, ContentRange, RangeError};
 pub use reference::{Reference, ReferenceError, Tag, TagError};

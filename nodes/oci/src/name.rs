@@ -75,6 +75,13 @@ impl AsRef<str> for Name {
     }
 }
 
+/// The host at the beginning of an image's name, and the rest. As for docker, the first component is a host if it has a period
+/// or a port, or is `localhost`. The name of a repository may begin like that, too.
+pub fn split_host(name: &str) -> Option<(&str, &str)> {
+    let (first, rest) = name.split_once('/')?;
+    (first.contains(['.', ':']) || first == "localhost").then_some((first, rest))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

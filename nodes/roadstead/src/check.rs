@@ -1,6 +1,7 @@
 //! `roadstead check`.
 
-use std::io::Write as _;
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,11 +10,13 @@ use anyhow::{Context as _, Result, anyhow};
 use roadstead_check::{Finding, InForce, Report, Role};
 use roadstead_config::{Config, LoadedConfig, parse_period};
 use roadstead_server::serve::storage_location;
+use roadstead_util::permission_remedy;
+use rustix::fs::{Access, access};
 use tokio::runtime::Runtime;
 
 use crate::configuration::load_to_check;
 use crate::output::{self, Output};
-use crate::progress;
+use crate::{owner, progress, typed_names};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArguments {
@@ -40,8 +43,10 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     let mut out = output::Stdout;
     let mut in_force = Vec::new();
-    let judged =
-        load_to_check(path).and_then(|(loaded, name)| judge(loaded, &mut in_force).context(name));
+    let judged = load_to_check(path).and_then(|(loaded, name)| {
+        owner::become_service_user(&loaded.config)?;
+        judge(loaded, &mut in_force).context(name)
+    });
     let clauses = InForce::clauses(&in_force);
     let summary = |config: &Config| summary(config) + &clauses;
     let report = match (judged, output.is_json) {
@@ -56,8 +61,12 @@ pub(crate) fn run(
             for warning in &warnings {
                 writeln!(out, "warning: {warning}")?;
             }
+            note_hosts_in_rules(&loaded.config);
+            if let Some(file) = &loaded.config.file {
+                note_refusal("the configuration", file);
+            }
             if !arguments.connect {
-                note_missing_files(&loaded);
+                note_unusable_files(&loaded);
             }
             writeln!(out, "{}", summary(&loaded.config))?;
             if !arguments.connect {
@@ -113,14 +122,53 @@ fn connect(config: &Config, limit: Duration, mut findings: Vec<Finding>) -> Resu
 }
 
 /// They fail no check, which may run on another machine than the server.
-fn note_missing_files(loaded: &LoadedConfig) {
+fn note_unusable_files(loaded: &LoadedConfig) {
     for (key, path) in &loaded.files {
         // A key set may be a URL, and the server creates its ACME cache.
-        if !path.contains("://") && !key.ends_with("cachefile") && !Path::new(path.trim()).is_file()
-        {
+        if path.contains("://") || key.ends_with("cachefile") {
+            continue;
+        }
+
+        let path = Path::new(path.trim());
+        let is_hidden = path
+            .try_exists()
+            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+        if path.is_file() || is_hidden {
+            note_refusal(key, path);
+        } else {
             output::note(format_args!(
                 "note: {key} names no file on this machine; --connect shows whether a server can start"
             ));
+        }
+    }
+}
+
+/// Names the remedy if this user may not read the file.
+fn note_refusal(name: &str, path: &Path) {
+    if let Err(errno) = access(path, Access::READ_OK)
+        && let Some(remedy) = permission_remedy(path, errno.kind())
+    {
+        output::note(format_args!("note: {name} cannot be read: {remedy}"));
+    }
+}
+
+/// This is no warning, since an operator could not silence it for a namespace that is named after a domain.
+fn note_hosts_in_rules(config: &Config) {
+    let access = config.access.iter().flat_map(|access| &access.rules);
+    let retention = config
+        .retention
+        .iter()
+        .flat_map(|retention| &retention.rules);
+    let patterns: BTreeSet<&String> = access
+        .map(|rule| &rule.repositories)
+        .chain(retention.map(|rule| &rule.repositories))
+        .chain(config.immutable.iter().map(|rule| &rule.repositories))
+        .flatten()
+        .collect();
+
+    for pattern in patterns {
+        if let Some(hint) = typed_names::host_hint(config, pattern) {
+            output::note(format_args!("note: a rule names {pattern}: {hint}"));
         }
     }
 }

@@ -54,6 +54,9 @@ fn parser() -> Command {
 }
 
 pub(crate) fn run() -> Result<ExitCode> {
+    // The CNCF registry does not name its configuration or its user.
+    output::omit_remarks();
+
     let matches = match parser().try_get_matches() {
         Ok(matches) => matches,
         Err(error) => {

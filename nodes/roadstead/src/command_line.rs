@@ -13,6 +13,7 @@ mod rights;
 mod sections;
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -75,7 +76,8 @@ enum RoadsteadCommand {
     ///
     /// With --connect, also try what the configuration depends on: certificates, each operation on the storage, Redis,
     /// members, nodes, mirrored registries, peers, login providers, webhooks and mail. The registry may be running; no image
-    /// changes. Run it as the server's user, with its environment.
+    /// changes. Run it with the server's environment. If root runs it, it tries the files as the owner of the storage, or as the
+    /// user of the package's service.
     #[command(args = [config(), json()])]
     Check(check::CheckArguments),
     /// Add, change, delete and verify users in an htpasswd file.
@@ -139,9 +141,9 @@ enum RoadsteadCommand {
     /// repository refers to.
     ///
     /// If the registry is stopped, they are removed at once, and the registry cannot start meanwhile. If a registry
-    /// or cluster serves the storage, this command asks it to collect, and prints its progress. That usually takes under two minutes,
-    /// and keeps pushes in progress and content that is younger than `gc.grace`. If you have set `gc.window`, the command waits for
-    /// `gc.window` or `gc.grace`, whichever is longer, unless you pass --now. If you interrupt the command, the collection
+    /// or cluster serves the storage, this command asks it to collect, and prints the result. That usually takes under two minutes,
+    /// and keeps pushes in progress and content that is younger than `gc.grace`. If you have changed `gc.window`, the command waits
+    /// for `gc.window` or `gc.grace`, whichever is longer, unless you pass --now. If you interrupt the command, the collection
     /// continues.
     #[command(args = remote_capable(), alias = "gc")]
     GarbageCollect(garbage_collect::CollectArguments),
@@ -247,6 +249,9 @@ enum RoadsteadCommand {
     Probe {
         /// /readyz or /livez of a registry, or of a metadata member at its `metadata.debug.addr`.
         url: String,
+        /// Accept any certificate, such as one that is not valid for localhost.
+        #[arg(short = 'k', long)]
+        insecure: bool,
     },
     /// Print the script that completes commands and options in a shell.
     Completions {
@@ -321,9 +326,25 @@ pub(crate) fn files_of_server(words: &[&OsStr]) -> Option<Vec<PathBuf>> {
     Some(CommonOptions::of(&matches).files)
 }
 
+/// The command line of this process. A list with Windows line ends, as in `$(cat images.txt)`, leaves a carriage return after
+/// each word, which only a password may be meant to have.
+pub(crate) fn words() -> Vec<OsString> {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|command| command == "htpasswd") {
+        return words;
+    }
+
+    let without_line_end = |word: OsString| match word.as_bytes() {
+        b"\r" => None,
+        [rest @ .., b'\r'] => Some(OsStr::from_bytes(rest).to_owned()),
+        _ => Some(word),
+    };
+    words.into_iter().filter_map(without_line_end).collect()
+}
+
 pub(crate) fn run() -> ExitCode {
     let mut parser = parser();
-    match parser.try_get_matches_from_mut(std::env::args_os()) {
+    match parser.try_get_matches_from_mut(words()) {
         Ok(matches) => run_parsed(&parser, &matches),
         Err(error) => crate::output::masked_usage(hints::add(error)).exit(),
     }
@@ -516,7 +537,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Metadata { import } => servers::member(import, path),
         C::Gateway => servers::gateway(path),
         C::Cluster { command } => cluster::run(command, path, output),
-        C::Probe { url } => probe::run(&url, output),
+        C::Probe { url, insecure } => probe::run(&url, insecure, output),
         C::Completions { shell } => completions::run(shell),
         C::Manual {
             directory,

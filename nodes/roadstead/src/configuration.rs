@@ -106,12 +106,10 @@ fn file_of_command(argument: Option<PathBuf>) -> Result<Option<PathBuf>> {
     let named = argument.clone().or(exported_file()?);
     let found = search(&registry_variables()?).for_command(argument, RunningServer::find)?;
 
-    // `registry garbage-collect --quiet` prints nothing, like the CNCF registry's command.
     if let Some(path) = &found
         && found != named
-        && program_name() != ProgramName::Registry
     {
-        output::note(format!("using the configuration {}", path.display()));
+        output::remark(format!("using the configuration {}", path.display()));
     }
     Ok(found)
 }

@@ -9,16 +9,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use roadstead_admin::{AdminCommand, AdminError, AdminReply, CollectTiming, CollectTotals};
-use roadstead_config::Config;
+use roadstead_config::{Config, ProgramName};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions, HeldManifests};
-use roadstead_server::storage;
+use roadstead_server::{program_name, storage};
+use roadstead_util::{Age, format_size};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{self, Access, Endpoint};
-use crate::caller::envelope;
+use crate::caller::{self, envelope};
 use crate::output::{self, Output};
 use crate::{configuration, interruption, log, process, progress, untagged};
 
@@ -44,7 +45,7 @@ pub(crate) struct CollectArguments {
     /// Return as soon as a running registry has saved the request. It collects in the background, after `gc.window`.
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) no_wait: bool,
-    /// Print no list and no progress.
+    /// Print nothing unless the command fails.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Cancel the collection of a running registry. Removals that have begun are finished.
@@ -57,6 +58,10 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
+    if arguments.quiet {
+        output::omit_remarks();
+    }
+
     let config = &configuration::load_for_command(path)?;
     let _progress = (!arguments.quiet).then(|| progress::start("opening the storage"));
     if arguments.cancel {
@@ -81,6 +86,7 @@ pub(crate) fn run(
                 no_wait: arguments.no_wait,
             },
             text: (!arguments.quiet && !output.is_json).then(|| BufWriter::new(output::Stdout)),
+            lists_objects: is_cncf_command() || (arguments.dry_run && !arguments.now),
             is_json: output.is_json,
             document: CollectDocument::default(),
             held: HeldManifests::default(),
@@ -90,6 +96,11 @@ pub(crate) fn run(
     });
     interruption::pass_on(ended)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A server that was started as `registry` runs the remote commands of `roadstead`.
+fn is_cncf_command() -> bool {
+    program_name() == ProgramName::Registry && caller::get().is_none()
 }
 
 /// Cancels the collection of a running registry.
@@ -153,6 +164,8 @@ struct Collection<'a> {
     timing: CollectTiming,
     /// `None` with `--quiet` or `--json`.
     text: Option<BufWriter<output::Stdout>>,
+    /// Whether the text names each object, in the words of the CNCF registry.
+    lists_objects: bool,
     is_json: bool,
     document: CollectDocument,
     held: HeldManifests,
@@ -196,38 +209,44 @@ impl Collection<'_> {
         if self.document.totals.pending || self.text.is_none() {
             return Ok(());
         }
-        if !self.timing.now {
-            let totals = &mut self.document.totals;
-            let remedies = totals.summarize(&CollectEvent::Held(self.held));
-            remedies.iter().for_each(output::note);
 
-            // Those counts leave out the images that are younger than `gc.grace`.
-            if remedies.is_empty()
-                && totals.bytes == 0
-                && self.document.online
-                && !self.config.gc.grace.is_zero()
-                && !self.options.delete_untagged
-                && !self.options.dry_run
-            {
-                output::note(
-                    "to free content that is younger than gc.grace, add --now; if untagged images stay even then, add --delete-untagged, or name their repositories to `roadstead history forget`",
-                );
-            }
-        }
+        let held = CollectEvent::Held(self.held);
+        let mut sentences = self.document.totals.summarize(&held);
+        sentences.extend(self.advice_on_young_content());
 
-        let size = roadstead_util::format_size(self.document.totals.bytes);
-        let verb = if self.options.dry_run {
-            "would free"
+        let size = format_size(self.document.totals.bytes);
+        sentences.push(if self.options.dry_run {
+            format!("would free {size}")
         } else {
-            "freed"
-        };
-        // Otherwise the standard output is that of the CNCF registry.
-        if self.document.online || self.timing.now {
-            self.print(format_args!("{verb} {size}"))?;
-        } else {
-            output::note(format!("{verb} {size}"));
-        }
+            format!("freed {size}")
+        });
+
+        sentences
+            .iter()
+            .try_for_each(|sentence| self.tell(sentence))?;
         self.flush()
+    }
+
+    /// An operator who has just deleted an image expects it in the result, but a running registry counts no young content.
+    fn advice_on_young_content(&self) -> Option<String> {
+        let grace = self.config.gc.grace;
+        if !self.document.online || self.timing.now || grace.is_zero() {
+            return None;
+        }
+
+        let advice = format!(
+            "to free content that is younger than gc.grace ({}), add --now",
+            Age(grace)
+        );
+        let is_unexplained = self.document.totals.bytes == 0
+            && self.held == HeldManifests::default()
+            && self.options == CollectOptions::default();
+        if is_unexplained {
+            return Some(format!(
+                "{advice}; for untagged images, also add --delete-untagged, or name their repositories to `roadstead history forget`"
+            ));
+        }
+        Some(advice)
     }
 
     async fn list_untagged(&mut self) -> Result<()> {
@@ -302,29 +321,46 @@ impl Collection<'_> {
         text.map_or(Ok(()), |out| writeln!(out, "{line}"))
     }
 
+    /// Prints a sentence of the summary. The list of a stopped registry stays alone on standard output, since scripts for the CNCF
+    /// registry read it.
+    fn tell(&mut self, sentence: &str) -> io::Result<()> {
+        if self.text.is_none() || self.document.online || !self.lists_objects {
+            return self.print(sentence);
+        }
+
+        self.flush()?;
+        output::note(sentence);
+        Ok(())
+    }
+
+    fn is_listed(&self, event: &CollectEvent) -> bool {
+        match event {
+            CollectEvent::UnneededManifest(..) => self.lists_objects || self.options.dry_run,
+            CollectEvent::Repository(_)
+            | CollectEvent::NeededManifest(..)
+            | CollectEvent::NeededBlob(..)
+            | CollectEvent::UnneededLink(..)
+            | CollectEvent::UnneededBlob(..)
+            | CollectEvent::Marked { .. } => self.lists_objects,
+            _ => false,
+        }
+    }
+
     fn add(&mut self, event: CollectEvent) -> io::Result<()> {
-        let totals = &mut self.document.totals;
-        // The CNCF registry's output has no such line.
-        if !self.document.online && matches!(event, CollectEvent::Removed { .. }) {
-            totals.add(&event);
+        // Each round counts them again, so the result has the last numbers.
+        if let CollectEvent::Held(held) = event {
+            self.held = held;
             return Ok(());
         }
 
-        if let CollectEvent::Held(held) = event {
-            self.held = held;
+        if self.is_listed(&event) {
+            self.print(&event)?;
+        }
+        for sentence in self.document.totals.summarize(&event) {
+            self.tell(&sentence)?;
         }
 
-        let lines = match &event {
-            CollectEvent::UnneededManifest(..) if self.options.dry_run => vec![event.to_string()],
-            _ if self.timing.now => totals.summarize(&event),
-            CollectEvent::Held(_) => Vec::new(),
-            _ => [Some(event.to_string()), totals.add(&event)]
-                .into_iter()
-                .flatten()
-                .collect(),
-        };
-        lines.iter().try_for_each(|line| self.print(line))?;
-        let (document, grace) = (&mut self.document, self.config.gc.grace);
+        let document = &mut self.document;
         match event {
             CollectEvent::UnneededManifest(repository, digest, _) if self.is_json => {
                 document.manifests.insert(Link { repository, digest });
@@ -339,13 +375,6 @@ impl Collection<'_> {
                 document.marked_blobs = needed;
                 if !document.online && !document.dry_run {
                     progress::step("removing");
-                } else if document.online && !grace.is_zero() && !self.timing.now {
-                    // An operator who has just deleted content expects it in this number.
-                    let seconds = grace.as_secs();
-                    self.print(format_args!(
-                        "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now"
-                    ))?;
-                    self.print("with --now, the registry frees the space within two minutes")?;
                 }
             }
             CollectEvent::Waiting { seconds } => {
@@ -355,7 +384,7 @@ impl Collection<'_> {
             CollectEvent::Removing { unneeded, .. } => {
                 progress::step(&format!("the registry removes {unneeded} objects"));
             }
-            CollectEvent::Removed { .. } => progress::step(COLLECTING),
+            CollectEvent::Removed { .. } if document.online => progress::step(COLLECTING),
             _ => {}
         }
         Ok(())

@@ -26,6 +26,7 @@ use crate::log::warn;
 use crate::output::{self, Output, rfc3339};
 use crate::restore::Target;
 use crate::table::{Table, or};
+use crate::typed_names::with_host_hint;
 use crate::{admin, caller, configuration, process, restore, untagged};
 use repositories::PatternQuery;
 
@@ -139,10 +140,12 @@ pub(crate) fn run(
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
 
-    match target {
-        Target::Image(image) => show_repository(arguments, image, &config, output)?,
-        Target::Pattern(pattern) => show_pattern(arguments, &pattern, &config, output)?,
-    }
+    let typed = target.repositories().to_owned();
+    let shown = match target {
+        Target::Image(image) => show_repository(arguments, image, &config, output),
+        Target::Pattern(pattern) => show_pattern(arguments, &pattern, &config, output),
+    };
+    shown.map_err(|error| with_host_hint(error, &config, &typed))?;
     Ok(ExitCode::SUCCESS)
 }
 

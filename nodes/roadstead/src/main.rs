@@ -30,6 +30,7 @@ mod servers;
 mod status;
 mod table;
 mod token;
+mod typed_names;
 mod untagged;
 mod usage;
 mod verify;

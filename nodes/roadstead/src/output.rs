@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::{caller, progress};
 
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
+static OMITS_REMARKS: AtomicBool = AtomicBool::new(false);
 
 /// Standard output, above the line of progress. A reader that has read enough, such as `head`, is no error: the command
 /// finishes its work, and keeps its exit status.
@@ -73,6 +74,18 @@ pub(crate) fn note(text: impl Display) {
     // One write, so that the output of a pipeline's next program cannot split the line.
     let text = mask_tokens(&format!("{text}\n")).into_owned();
     let _closed = progress::above(|| io::stderr().write_all(text.as_bytes()));
+}
+
+/// Prints a [`note`] that asks nothing of the operator, such as the file that a local command uses.
+pub(crate) fn remark(text: impl Display) {
+    if !OMITS_REMARKS.load(Ordering::Relaxed) {
+        note(text);
+    }
+}
+
+/// For a quiet command: cron mails each line that a job prints.
+pub(crate) fn omit_remarks() {
+    OMITS_REMARKS.store(true, Ordering::Relaxed);
 }
 
 /// The parser prints its errors itself, and repeats arguments in them.

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::command_line::options::UsageError;
 use crate::output::{self, Output};
-use crate::{interruption, process, progress};
+use crate::{command_line, interruption, process, progress};
 
 const NO_END: &str = "the connection ended before the command finished; it may have made changes or still be running, so check before you repeat it";
 
@@ -34,7 +34,7 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
     if is_loopback(&url) {
         options.proxies = Proxies::default();
     }
-    let words = std::env::args_os().skip(1);
+    let words = command_line::words().into_iter().skip(1);
     let words: Vec<String> = words.map(|it| it.to_string_lossy().into()).collect();
     let exchange = async |mut request: http::Request<_>| {
         if io::stderr().is_terminal() {
@@ -136,7 +136,9 @@ async fn refusal(response: Response<Incoming>) -> String {
         Some(reason) => reason,
         None if status.is_redirection() => "a login follows no redirect; name the final address",
         None if status.is_server_error() => "the registry is not available",
-        None => "no registry accepts remote commands at this address; that needs ui.enabled",
+        None => {
+            "no registry accepts remote commands at this address; that needs ui.enabled, and a proxy in front must forward /ui/"
+        }
     };
     format!("{status}: {}", reason.replace(char::is_control, " "))
 }

@@ -15,6 +15,7 @@ use roadstead_util::system_clock;
 
 use crate::command_line::options::UsageError;
 use crate::output::Output;
+use crate::typed_names::with_host_hint;
 use crate::{admin, configuration, process, progress, retention};
 
 #[derive(Debug, clap::Args)]
@@ -107,8 +108,8 @@ pub(crate) fn since(text: &str) -> Result<RestoreSelection, String> {
         return Ok(RestoreSelection::SinceTime(time.into()));
     }
 
-    // This looks like a mistyped time, so an error about periods alone would mislead.
-    if text.contains([':', '-']) {
+    // This looks like a mistyped time or a day in words, so an error about periods alone would mislead.
+    if text.contains([':', '-']) || !text.contains(|letter: char| letter.is_ascii_digit()) {
         return Err("write a period such as 1h, or a time such as 2026-01-31T12:00:05Z".to_owned());
     }
 
@@ -199,8 +200,9 @@ pub(crate) fn run(
                     "a pattern needs --since, and takes no --digest".to_owned()
                 ));
             };
-            let command = RetentionCommand::UndoInRepositories(vec![pattern], since, dry_run);
-            return send(&command, config, output);
+            let command =
+                RetentionCommand::UndoInRepositories(vec![pattern.clone()], since, dry_run);
+            return send(&command, &pattern, config, output);
         }
     };
 
@@ -217,8 +219,8 @@ pub(crate) fn run(
         _ => bail!(UsageError(FORMS.to_owned())),
     };
 
-    let command = RetentionCommand::Undo(repository, selection, dry_run);
-    send(&command, config, output)
+    let command = RetentionCommand::Undo(repository.clone(), selection, dry_run);
+    send(&command, repository.as_str(), config, output)
 }
 
 pub(crate) fn forget(
@@ -236,7 +238,7 @@ pub(crate) fn forget(
         } else {
             RetentionCommand::Forget(repository.clone(), digest)
         };
-        return send(&command, config, output);
+        return send(&command, repository.as_str(), config, output);
     }
 
     let mut patterns = Vec::new();
@@ -255,17 +257,24 @@ pub(crate) fn forget(
 
     let config = &configuration::load_for_command(path)?;
     let command = RetentionCommand::ForgetRepositories(patterns, dry_run);
-    send(&command, config, output)
+    let first = targets.first().map_or_default(Target::repositories);
+    send(&command, first, config, output)
 }
 
-fn send(command: &RetentionCommand, config: &Config, output: &Output) -> Result<ExitCode> {
+/// `typed` is the repository or the pattern that the operator has named first.
+fn send(
+    command: &RetentionCommand,
+    typed: &str,
+    config: &Config,
+    output: &Output,
+) -> Result<ExitCode> {
     let _progress = progress::start("opening the storage");
     let ended = process::run_command(config, async |instance| {
         admin::check_storage(config)?;
         retention::answer::run(config, instance, command, output).await
     });
 
-    crate::interruption::pass_on(ended)?;
+    crate::interruption::pass_on(ended).map_err(|error| with_host_hint(error, config, typed))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -4,6 +4,7 @@ mod list;
 pub(crate) mod log;
 pub(crate) mod store;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
@@ -18,11 +19,12 @@ use roadstead_metadata_client::AccessTokenId;
 use roadstead_oci::NamePatterns;
 use roadstead_server::Right;
 use roadstead_tokens::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
+use roadstead_util::TimeFormat;
 use serde_json::json;
 
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::{caller, configuration, owner, process};
+use crate::{caller, configuration, owner, process, typed_names};
 use log::TokenLog;
 
 const NEEDS_STORAGE: &str =
@@ -44,12 +46,12 @@ pub(crate) enum TokenCommand {
         owner: Option<String>,
         /// The repositories, as patterns separated by commas: `team/*` or `team/**`.
         /// A robot needs this option unless an access rule names it; for a user, the default is all that the user may use.
-        #[arg(long, value_delimiter = ',', value_name = "PATTERNS")]
+        #[arg(long, value_delimiter = ',', value_parser = list_item, value_name = "PATTERNS")]
         repositories: Vec<String>,
         /// `pull`, `push`, `delete`, `catalog`, `*` or `audit`, separated by commas; or `admin` for an administrator.
         /// A push needs `pull` and `push`.
         /// A robot needs this option unless an access rule names it; for a user, the default is all that the user may use.
-        #[arg(long, value_delimiter = ',')]
+        #[arg(long, value_delimiter = ',', value_parser = list_item)]
         actions: Vec<String>,
         /// The lifetime, such as `12h`, `90d` or `2w`, or `never`.
         #[arg(long, value_name = "LIFETIME")]
@@ -116,6 +118,12 @@ impl TokenCommand {
     pub(crate) fn prints_secret(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::Renew { .. })
     }
+}
+
+/// People write a space after a comma.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of all parsers")]
+fn list_item(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim().to_owned())
 }
 
 /// A token must last until it has been copied to its client.
@@ -366,7 +374,11 @@ async fn create(
     }
     let user = new.owner.clone().unwrap_or_else(|| new.name.clone());
     let warnings = scope_warnings(config, &new);
-    let (owner, expires) = (new.owner.clone(), new.expires.and_then(output::rfc3339));
+    let owner = new.owner.clone();
+    let expires = new.expires.and_then(output::rfc3339);
+    let end = new
+        .expires
+        .and_then(|time| TimeFormat::Minute.checked(time));
     let created = if renews {
         tokens.admin.renew(new).await?
     } else {
@@ -385,6 +397,10 @@ async fn create(
     output::note(format!(
         "Use it as the password: docker login -u {user}. It is not shown again."
     ));
+    // An operator who meant months by `6m` sees it here.
+    if let Some(end) = end {
+        output::note(format!("It expires at {end}."));
+    }
     if renews {
         output::note(format!(
             "It is listed as {name}. The old token works until it expires or is revoked."
@@ -407,6 +423,13 @@ fn scope_warnings(config: &Config, new: &NewAccessToken) -> Vec<String> {
             roadstead_auth::scope_warnings(rules, owner, &new.repositories, &new.actions)
         });
     let mut warnings = denied.unwrap_or_default();
+
+    for pattern in &new.repositories {
+        if let Some(hint) = typed_names::host_hint(config, pattern) {
+            warnings.push(format!("the token names {pattern}: {hint}"));
+        }
+    }
+
     if new.pushes_without_pull() {
         let text = "a push needs the action pull, too, so the token can push only where anonymous clients may pull; \
             revoke it, and create it with --actions pull,push";

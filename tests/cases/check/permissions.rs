@@ -1,12 +1,12 @@
 //! Directories that another user has left, and links to disks that are not mounted.
 
-use std::fs::{create_dir_all, remove_dir, remove_file};
-use std::os::unix::fs::symlink;
+use std::fs::{Permissions, create_dir_all, remove_dir, remove_file, set_permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use roadstead_tests::process::Process;
-use roadstead_tests::registry::program;
+use roadstead_tests::registry::{command, program};
 use roadstead_tests::{Run, scratch, wait_until};
 
 use super::storage::{UNPRIVILEGED, protect};
@@ -118,4 +118,69 @@ fn a_missing_htpasswd_file_that_the_start_cannot_create_fails() {
     check(&file)
         .fails(&["auth"])
         .has("auth", "failed", "fails to create");
+}
+
+/// Lets other users enter a scratch directory.
+fn open_to_all(directory: &Path) {
+    set_permissions(directory, Permissions::from_mode(0o755)).expect("a mode");
+}
+
+#[test]
+fn root_checks_the_files_as_the_owner_of_the_storage() {
+    roadstead_tests::tools::require_root();
+    let home = tempfile::tempdir_in("/tmp").expect("a directory");
+    open_to_all(home.path());
+    let users = home.path().join("htpasswd");
+    let auth = format!(
+        "auth: {{htpasswd: {{realm: r, path: '{}'}}}}\n",
+        users.display()
+    );
+    let (file, _) = configure(home.path(), &auth);
+    command()
+        .args(["htpasswd", "-cb"])
+        .arg(&users)
+        .args(["ann", "secret"])
+        .ok();
+    let root = home.path().join("root");
+    Run::new("chown").args(["-R", "4321:4321"]).arg(root).ok();
+
+    let remedy = format!("`chown 4321 {}`", users.display());
+    let refused = super::command(&file).fails().text();
+    for words in ["belongs to user root", "runs as user 4321", &remedy] {
+        assert!(refused.contains(words), "{refused}");
+    }
+    let noted = command().arg("check").arg(&file).ok().stderr;
+    assert!(noted.contains(&remedy), "{noted}");
+
+    Run::new("chown").arg("4321").arg(&users).ok();
+    Checked::file(&file).passes();
+}
+
+#[test]
+fn a_refused_storage_is_reported_with_its_owner_the_user_and_the_remedy() {
+    roadstead_tests::tools::require_root();
+    let home = tempfile::tempdir_in("/tmp").expect("a directory");
+    open_to_all(home.path());
+    let (file, _) = configure(home.path(), "");
+    let root = home.path().join("root");
+    let refusal = |words: &str| {
+        // The user may be unable to reach the program's directory, so root opens it.
+        let script = format!(
+            "exec setpriv --reuid=4321 --regid=4321 --clear-groups /proc/self/fd/3 {words} \"$1\" 3<\"$0\""
+        );
+        let run = Run::new("sh").args(["-c", &script]).arg(program());
+        run.arg(&file).fails().stderr
+    };
+
+    let started = refusal("serve");
+    set_permissions(&root, Permissions::from_mode(0o700)).expect("a mode");
+    let asked = refusal("usage");
+
+    let remedy = format!("`chown -R 4321 {}`", root.display());
+    for refused in [started, asked] {
+        for words in ["belongs to user root", "runs as user 4321", &remedy] {
+            assert!(refused.contains(words), "{refused}");
+        }
+        assert!(!refused.contains("readonly"), "{refused}");
+    }
 }

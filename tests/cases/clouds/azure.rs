@@ -189,10 +189,7 @@ fn a_busy_account_delays_pushes_and_collections() {
     azurite.set(&[AzureQuirk::ThrottlesSignedWrites]);
     let asked = collection(&registry, &azurite).env("REGISTRY_METADATA_DIR", "elsewhere");
     let output = asked.ok().text();
-    assert!(
-        output.contains("0 blobs and 0 manifests eligible"),
-        "{output}"
-    );
+    assert!(output.ends_with("freed 0 B"), "{output}");
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn assert_work_ends(client: &Client, config: &Path, [begun, empty]: [String; 2])
     );
     let collect = command().args(["garbage-collect", "-m"]).arg(config);
     let report = collect.deadline(DEADLINE).ok().text();
-    assert!(report.contains("bytes freed"), "{report}");
+    crate::collecting::requested::assert_has_freed_space(&report);
     repository
         .manifest(&Image::new(1).build().root().digest.to_string())
         .expect_status(404);

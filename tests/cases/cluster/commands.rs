@@ -64,7 +64,7 @@ impl Operator<'_> {
             .current_dir(home);
         let mut client = Process::start(command, &home.join(log));
         client.wait_for_log("the collection waits", DEADLINE, |log| {
-            log.find("content that clients request")
+            log.find("will be freed")
         });
         client
     }

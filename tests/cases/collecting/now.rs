@@ -139,7 +139,7 @@ fn an_image_goes_with_all_its_parts_in_one_wait() {
     let registry = Registry::roadstead(Options::default().yaml(GC));
     lose_tree(&registry.client(), &registry.client());
     let said = output_of(&registry.config(), &["-m"]);
-    assert_eq!(said.matches("\nwaiting ").count(), 1, "{said}");
+    assert_eq!(said.matches("will be freed").count(), 1, "{said}");
     assert!(
         BlobStore::Directory(registry.root()).files().is_empty(),
         "{said}"

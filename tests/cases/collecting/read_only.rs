@@ -85,7 +85,8 @@ fn a_registry_that_is_writable_in_spite_of_the_file_collects_by_itself() {
         .env("REGISTRY_STORAGE_MAINTENANCE_READONLY_ENABLED", "true")
         .ok()
         .text();
-    assert!(reported.contains("a registry serves"), "{reported}");
+    // Only a running registry keeps young content.
+    assert!(reported.contains("younger than gc.grace"), "{reported}");
     registry
         .repository("asked")
         .assert_serves(&lost.root().digest.to_string(), &lost);
@@ -105,7 +106,7 @@ fn a_read_only_cluster_collects_on_request() {
     cluster.add_with(&node(GC), None);
     let config = cluster.node_with(&node(GC), None);
     let reported = collects_beside(&cluster.node(1).client(), &config, &images);
-    assert!(reported.contains("bytes freed"), "{reported}");
+    super::requested::assert_has_freed_space(&reported);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
 use roadstead_tests::registry::command;
 use roadstead_tests::{
@@ -30,6 +31,16 @@ pub(super) fn output_of(config: &Path, more: &[&str]) -> String {
     collect(config, more).dir(home.path()).ok().text()
 }
 
+/// The result is the last line.
+#[track_caller]
+pub(crate) fn assert_has_freed_space(reported: &str) {
+    let result = reported.lines().last().unwrap_or_default();
+    assert!(
+        result.starts_with("freed ") && result != "freed 0 B",
+        "{reported}"
+    );
+}
+
 /// An untagged image.
 pub(super) fn lose(client: &Client, seed: u64) -> Content {
     let repository = client.repository("asked");
@@ -49,12 +60,9 @@ fn is_collected(client: &Client, config: &Path, store: BlobStore<'_>) {
     assert!(reported.contains(&untagged), "{reported}");
     assert_eq!(store.files(), before, "{reported}");
     let reported = output_of(config, &[]);
-    assert!(
-        reported.contains("0 blobs and 0 manifests eligible"),
-        "{reported}"
-    );
+    assert!(reported.ends_with("freed 0 B"), "{reported}");
     let reported = output_of(config, &["-m"]);
-    assert!(reported.contains("bytes freed"), "{reported}");
+    assert_has_freed_space(&reported);
     assert!(store.files().is_empty(), "{reported}");
     assert_eq!(output_of(config, &["-q", "-m"]), "");
     let repository = client.repository("asked");
@@ -71,7 +79,7 @@ fn a_running_registry_collects_on_request() {
 
 #[test]
 fn content_within_the_grace_period_is_explained_by_the_setting() {
-    const EXPLAINED: &str = "gc.grace (86400 s)";
+    const EXPLAINED: &str = "gc.grace (1d)";
     let registry = Registry::roadstead(Options::default());
     lose(&registry.client(), 75);
     let reported = output_of(&registry.config(), &["--dry-run", "-m"]);
@@ -150,7 +158,7 @@ fn a_requested_collection_can_be_cancelled_and_survives_its_coordinator() {
     });
     cluster.kill(coordinator(&cluster));
     let reported = asking.join().expect("another node finishes the collection");
-    assert!(reported.contains("bytes freed"), "{reported}");
+    assert_has_freed_space(&reported);
     assert!(store.files().is_empty(), "{reported}");
 }
 
@@ -195,5 +203,35 @@ fn cancelling_without_a_serving_process_does_nothing() {
         refused.contains("no registry serves the storage"),
         "{refused}"
     );
-    assert!(output_of(&registry.config(), &["-m"]).contains("blob eligible"));
+    assert_has_freed_space(&output_of(&registry.config(), &["-m"]));
+}
+
+#[test]
+fn a_written_default_window_makes_no_command_wait() {
+    roadstead_tests::shorten_protocol_times();
+    let registry = Registry::roadstead(Options::default().yaml("gc: {grace: 0s, window: 24h}\n"));
+    lose(&registry.client(), 78);
+
+    let command = collect(&registry.config(), &["-m"]);
+    let reported = command.deadline(Duration::from_mins(1)).ok().text();
+
+    assert_has_freed_space(&reported);
+}
+
+#[test]
+fn a_collection_prints_its_forecast_and_its_result_and_no_list() {
+    let mut registry = Registry::roadstead(Options::default().yaml(GC));
+    lose(&registry.client(), 79);
+
+    let reported = output_of(&registry.config(), &["-m"]);
+    assert_has_freed_space(&reported);
+    assert!(reported.starts_with("up to "), "{reported}");
+    assert_eq!(reported.lines().count(), 2, "{reported}");
+
+    lose(&registry.client(), 80);
+    registry.stop();
+
+    let reported = output_of(&registry.config(), &["-m"]);
+    assert_has_freed_space(&reported);
+    assert_eq!(reported.lines().count(), 1, "{reported}");
 }

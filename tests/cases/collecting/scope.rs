@@ -131,7 +131,7 @@ fn a_request_in_a_bucket_outlasts_a_crash() {
         asking = Some(request(config));
     });
     let reported = asking.expect("a command").join().expect("its end");
-    assert!(reported.contains("bytes freed"), "{reported}");
+    super::requested::assert_has_freed_space(&reported);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_cancelled_request_does_not_return_after_a_crash() {
     registry.kill();
     registry.restart();
     let reported = output_of(&registry.config(), &[]);
-    assert!(reported.contains("0 blobs and 0 manifests"), "{reported}");
+    assert!(reported.ends_with("freed 0 B"), "{reported}");
     assert_kept(&registry.client(), &[lost]);
 }
 

@@ -118,10 +118,13 @@ fn collect(drill: &Drill, by: &str) {
         let file = File::open(path).expect("the blob's files");
         file.set_modified(long_ago).expect("another time");
     }
+    let mut planned = drill.fleet.collect(&["--dry-run"]);
+    planned.wait_for_log("it is listed", DEADLINE, |log| {
+        log.contains(&digest.to_string()).then_some(())
+    });
     let mut asked = drill.fleet.collect(&[]);
     asked.wait_for_log("it is condemned", DEADLINE, |log| {
-        let is_named = log.contains(&digest.to_string()) && log.contains("waiting ");
-        is_named.then_some(())
+        log.contains("will be freed").then_some(())
     });
     drill.assert_progress(by);
     let mut cancelled = drill.fleet.collect(&["--cancel"]);

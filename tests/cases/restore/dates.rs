@@ -250,5 +250,5 @@ fn the_history_and_a_collection_say_that_a_new_forgotten_image_needs_now() {
         .arg(registry.config())
         .ok()
         .printed();
-    assert!(said.contains("gc.grace, add --now"), "{said}");
+    assert!(said.contains("gc.grace (1d), add --now"), "{said}");
 }

@@ -113,6 +113,39 @@ fn variables_and_health_checks_for_the_cncf_registrys_image_work() {
     );
 }
 
+#[test]
+fn health_checks_work_over_tls_and_do_not_slow_a_stop() {
+    let machine = Machine::with_registry(&["registry:2"]);
+    machine.run(
+        "mkdir -p /srv/certs; cd /srv/certs
+         openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=unused -addext subjectAltName=DNS:hub.local \
+           -keyout key.pem -out certificate.pem
+         docker run -d -p 5000:5000 --name registry -v /srv/certs:/certs \
+           -e REGISTRY_HTTP_TLS_CERTIFICATE=/certs/certificate.pem -e REGISTRY_HTTP_TLS_KEY=/certs/key.pem registry:2",
+    );
+    machine.until(
+        "the registry serves",
+        "curl -skf https://localhost:5000/v2/",
+    );
+
+    for check in [
+        "wget --no-check-certificate --spider https://localhost:5000/",
+        "wget --no-check-certificate -q -T 3 -O /dev/null https://localhost:5000/readyz",
+        "wget --no-check-certificate -S --spider https://localhost:5000/v2/ 2>&1 | grep 200",
+        "roadstead probe --insecure https://localhost:5000/readyz",
+        "! wget --no-check-certificate --spider https://localhost:5000/missing",
+        "! wget --no-check-certificate --spider https://localhost:5001/",
+        "! wget --spider https://localhost:5000/",
+    ] {
+        machine.run(&format!("docker exec registry sh -c '{check}'"));
+    }
+
+    // Docker kills the registry if that waits eight seconds for balancers.
+    machine.run("docker stop -t 6 registry");
+    let code = machine.run("docker inspect -f '{{.State.ExitCode}}' registry");
+    assert_eq!(code.text(), "0");
+}
+
 fn the_entry_point_accepts_all_argument_forms(machine: &Machine) {
     let output_of = |arguments: &str| {
         machine

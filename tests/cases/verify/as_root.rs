@@ -3,8 +3,8 @@
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use roadstead_tests::registry::program;
-use roadstead_tests::{Run, scratch};
+use roadstead_tests::registry::{command, program};
+use roadstead_tests::{Image, Options, Registry, Run, scratch};
 
 #[test]
 fn commands_of_root_leave_only_files_of_the_storage_s_owner() {
@@ -42,4 +42,23 @@ fn commands_of_root_leave_only_files_of_the_storage_s_owner() {
             .args(["-uid", "0", "-o", "-gid", "0"]);
         assert_eq!(others.ok().text(), "", "{words}");
     }
+}
+
+#[test]
+fn a_quiet_collection_does_not_name_its_user() {
+    roadstead_tests::tools::require_root();
+    let mut registry = Registry::roadstead(Options::default());
+    registry
+        .repository("app")
+        .push("v1", &Image::new(1).build());
+    registry.stop();
+    Run::new("chown")
+        .args(["-R", "4321:4321"])
+        .arg(registry.root())
+        .ok();
+
+    let collection = command().args(["garbage-collect", "--quiet"]);
+    let output = collection.arg(registry.config()).ok();
+
+    assert_eq!(output.printed().trim(), "");
 }

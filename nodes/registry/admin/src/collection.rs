@@ -28,14 +28,9 @@ pub struct CollectTotals {
 }
 
 impl CollectTotals {
-    /// Adds an event to the sums. If it begins a wait, returns a sentence on what will be freed and when.
-    pub fn add(&mut self, event: &CollectEvent) -> Option<String> {
+    fn add(&mut self, event: &CollectEvent) {
         match *event {
             CollectEvent::Marked { bytes, .. } => self.planned = bytes,
-            CollectEvent::Waiting { seconds } => {
-                let (size, wait) = (format_size(self.planned?), Duration::from_secs(seconds));
-                return Some(format!("up to {size} will be freed after {}", Age(wait)));
-            }
             CollectEvent::Removed { removed, bytes } => {
                 self.removed += removed;
                 self.bytes += bytes;
@@ -45,16 +40,16 @@ impl CollectTotals {
             CollectEvent::Requested => self.pending = true,
             _ => {}
         }
-        None
     }
 
-    /// Adds an event of `garbage-collect --now`, and returns the sentences to print for it.
+    /// Adds an event to the sums, and returns the sentences to print for it.
     pub fn summarize(&mut self, event: &CollectEvent) -> Vec<String> {
-        let plan = self.add(event);
+        self.add(event);
+
         let sentence = match *event {
-            CollectEvent::Waiting { .. } if plan.is_some() => {
-                let size = format_size(self.planned.unwrap_or_default());
-                format!("up to {size} will be freed, usually within two minutes")
+            CollectEvent::Waiting { seconds } => {
+                let wait = Duration::from_secs(seconds);
+                return Vec::from_iter(self.planned.map(|bytes| forecast(bytes, wait)));
             }
             CollectEvent::Spared { bytes, .. } => {
                 format!(
@@ -74,6 +69,17 @@ impl CollectTotals {
             _ => return Vec::new(),
         };
         vec![sentence]
+    }
+}
+
+fn forecast(bytes: u64, wait: Duration) -> String {
+    let size = format_size(bytes);
+
+    // Marking and removing take their time, too, so the seconds of a short wait would promise too much.
+    if wait < Duration::from_mins(1) {
+        format!("up to {size} will be freed, usually within two minutes")
+    } else {
+        format!("up to {size} will be freed after {}", Age(wait))
     }
 }
 

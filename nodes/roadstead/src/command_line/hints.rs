@@ -15,7 +15,16 @@ pub(super) fn add(mut error: Error) -> Error {
     let Some(ContextValue::String(word)) = word else {
         return error;
     };
+
+    // Below a command such as `token`, the parser's own suggestion fits these words.
+    let is_first_word = error.to_string().contains("roadstead [OPTIONS]");
     let tip = match word.as_str() {
+        "ls" | "list" | "images" | "tags" | "catalog" if is_first_word => {
+            "to list repositories, use 'roadstead usage'; to list tags, use the web UI or 'skopeo list-tags'"
+        }
+        "rm" | "rmi" | "remove" | "delete" | "untag" if is_first_word => {
+            "to delete an image, use the web UI or 'skopeo delete', and then 'roadstead garbage-collect'"
+        }
         "version" => "to print the version, use 'roadstead --version'",
         "user" | "users" | "adduser" | "useradd" | "passwd" | "password" => {
             "to add, change or delete a user, use 'roadstead htpasswd'"

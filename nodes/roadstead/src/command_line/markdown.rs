@@ -43,7 +43,9 @@ fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]
 }
 
 fn overview(commands: &[Command]) -> String {
-    let rows = commands.iter().filter(|it| !it.has_subcommands());
+    let rows = commands
+        .iter()
+        .filter(|command| full_name(command) != PROGRAM && !command.is_subcommand_required_set());
     let rows = rows.map(|command| {
         let name = full_name(command);
         let short = name.trim_start_matches(PROGRAM).trim_start();

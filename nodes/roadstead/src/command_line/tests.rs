@@ -103,6 +103,23 @@ fn a_port_option_gets_the_setting_as_its_tip() {
 }
 
 #[test]
+fn words_for_listing_and_deleting_images_get_a_tip() {
+    for (line, tip) in [
+        ("roadstead ls", "'roadstead usage'"),
+        ("roadstead rm", "'skopeo delete'"),
+        ("roadstead token ls", "'list'"),
+    ] {
+        let text = hints::add(parse(line).unwrap_err()).to_string();
+        assert!(text.contains(tip), "{text}");
+    }
+}
+
+#[test]
+fn the_table_of_commands_has_those_that_also_have_nested_commands() {
+    assert!(markdown::page().contains("| [`history`](#roadstead-history) |"));
+}
+
+#[test]
 fn the_parser_accepts_each_example() {
     let all = sections::all();
     let examples = all.iter().filter(|it| it.title == EXAMPLES);

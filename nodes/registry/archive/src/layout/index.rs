@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, ManifestError, MediaType, Name};
+use roadstead_oci::{
+    Algorithm, Descriptor, Digest, Manifest, ManifestError, MediaType, Name, split_host,
+};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
@@ -98,12 +100,8 @@ pub(super) fn read(
     }
 }
 
-/// As for docker, the first component is a host if it has a period or a port, or is `localhost`.
 pub(crate) fn without_host(name: &str) -> &str {
-    match name.split_once('/') {
-        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => rest,
-        _ => name,
-    }
+    split_host(name).map_or(name, |(_host, rest)| rest)
 }
 
 /// The index of an export.
