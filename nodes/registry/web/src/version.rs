@@ -9,8 +9,20 @@ use semver::{BuildMetadata, Prerelease};
 const PREFIXES: [&str; 4] = ["release-v", "release-", "version-", "v"];
 
 /// Words of a suffix that announce a release which is still to come. Any other suffix names a variant, such as `alpine`.
-const PREVIEWS: [&str; 11] = [
-    "alpha", "beta", "canary", "dev", "ea", "next", "nightly", "pre", "preview", "rc", "snapshot",
+const PREVIEWS: [&str; 13] = [
+    "alpha",
+    "beta",
+    "canary",
+    "cr",
+    "dev",
+    "ea",
+    "milestone",
+    "next",
+    "nightly",
+    "pre",
+    "preview",
+    "rc",
+    "snapshot",
 ];
 
 /// The same before a number, as in `1.0b2` and `5.0.0-M1`.
@@ -30,6 +42,8 @@ pub(crate) struct Version {
     rest: BuildMetadata,
     /// How many numbers the tag has.
     precision: usize,
+    /// The tag has one number, and no prefix.
+    is_bare: bool,
 }
 
 /// Numbers of different schemes cannot be compared. Where a repository has several, releases use the last.
@@ -86,7 +100,20 @@ impl Version {
             edition,
             rest: BuildMetadata::new(&rest.join(".")).ok()?,
             precision: numbers.len(),
+            is_bare,
         })
+    }
+
+    pub(crate) fn is_counter(&self) -> bool {
+        self.scheme == Scheme::Counter
+    }
+
+    /// `99` alone may be a release, as `17` is. Beside `100`, it is a build number.
+    pub(crate) fn beside_counters(mut self) -> Self {
+        if self.is_bare && self.scheme == Scheme::Release {
+            self.scheme = Scheme::Counter;
+        }
+        self
     }
 
     /// Orders the releases that a visitor may want to pull: a variant only if there is no other. `None` for a preview.
@@ -176,6 +203,7 @@ mod tests {
             "457 1200 20261130 20261201.3 20261201.10 v1.4.0 V1.5.0 release-1.6",
             "1.2.0_amd64 1.2.0_arm64 1.2.0 1.2.0.1 1.2.0.10",
             "1.9.0 2.0.0-alpha 2.0.0-beta.1 2.0.0-rc.2 2.0.0rc3 2.0.0-RC10 2.0.0",
+            "5.0.0.Final 6.0.0.CR1 6.0.0.Final",
             "3.13 3.14.0a7 3.14.0b1 3.14.0",
             "2025.12 2026-01-09 2026-01-10 2026-11-02",
         ] {

@@ -35,6 +35,7 @@ pub(super) struct ImageList {
     by_digest: Vec<usize>,
     by_version: OnceLock<Vec<usize>>,
     by_name: OnceLock<Vec<usize>>,
+    has_counters: OnceLock<bool>,
 }
 
 /// Capitals do not matter.
@@ -46,7 +47,7 @@ pub(super) fn passes_filter(tag: &str, filter: &str) -> bool {
 }
 
 impl ListedImage {
-    pub(super) fn versions(&self) -> impl Iterator<Item = Version> {
+    fn versions(&self) -> impl Iterator<Item = Version> {
         self.tags.iter().filter_map(|(_, tag)| Version::of(tag))
     }
 
@@ -186,10 +187,26 @@ impl ImageList {
         later.take_while(move |at| digits(at).starts_with(hex))
     }
 
+    /// The versions of an image, read in the light of the other images' tags.
+    pub(super) fn versions_of(&self, image: &ListedImage) -> impl Iterator<Item = Version> {
+        let has_counters = *self.has_counters.get_or_init(|| {
+            let mut all = self.images.iter().flat_map(ListedImage::versions);
+            all.any(|version| version.is_counter())
+        });
+
+        image.versions().map(move |version| {
+            if has_counters {
+                version.beside_counters()
+            } else {
+                version
+            }
+        })
+    }
+
     /// From the highest version. Images without one follow, newest first.
     fn by_version(&self) -> &[usize] {
         self.by_version
-            .get_or_init(|| self.sorted(|it| Reverse(it.versions().max())))
+            .get_or_init(|| self.sorted(|it| Reverse(self.versions_of(it).max())))
     }
 
     fn by_name(&self) -> &[usize] {

@@ -101,8 +101,8 @@ impl TaggedImages {
         });
         let releases = images().enumerate().filter_map(|(at, image)| {
             Some((
-                image
-                    .versions()
+                self.images
+                    .versions_of(image)
                     .filter_map(Version::rank_as_release)
                     .max()?,
                 Reverse(at),
