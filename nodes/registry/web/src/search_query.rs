@@ -48,7 +48,8 @@ impl SearchQuery {
             path = path.strip_prefix("ui/").unwrap_or(path);
         }
 
-        let mut query = Self::of_path(path);
+        let of_api = reference_in_api_path(path);
+        let mut query = Self::of_path(of_api.as_deref().unwrap_or(path));
         // A single word after a host or beside others can only be a repository's name, not a tag or a digest.
         if (is_host || !pasted.more_words.is_empty()) && query.is_word {
             query = Self {
@@ -150,6 +151,18 @@ impl SearchQuery {
     }
 }
 
+/// The image or layer that a request of the API names, as in the logs and errors of clients.
+fn reference_in_api_path(path: &str) -> Option<String> {
+    let path = path.trim_start_matches('/').strip_prefix("v2/")?;
+    let (route, reference) = path.split('?').next()?.rsplit_once('/')?;
+    let name = route
+        .strip_suffix("/manifests")
+        .or_else(|| route.strip_suffix("/blobs"))?;
+
+    let separator = if has_algorithm(reference) { '@' } else { ':' };
+    Some(format!("{name}{separator}{reference}"))
+}
+
 /// Tags cannot have the plus sign of a version, so Helm pushes an underscore instead.
 fn as_tag(text: &str) -> Option<Tag> {
     text.replace('+', "_").parse().ok()
@@ -236,6 +249,19 @@ mod tests {
                 "team/app||v1|",
             ),
             ("docker run --rm app:v1", "app||v1|"),
+            (
+                "kubectl set image deploy/web web=app:v1 -n shop",
+                "app||v1|",
+            ),
+            (
+                "abababababab: Pull complete",
+                "abababababab||abababababab|abababababab",
+            ),
+            (
+                "http://registry.test:5000/v2/team/app/manifests/v1?ns=docker.io",
+                "team/app||v1|",
+            ),
+            (&format!("/v2/app/blobs/sha256:{hex}"), "app|||abababababab"),
             (
                 "kubectl run web --image=team/app:v1 -n shop",
                 "team/app||v1|",

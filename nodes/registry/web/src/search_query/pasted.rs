@@ -1,5 +1,7 @@
 //! Finds the reference to an image in a command, a line of a manifest or an error message.
 
+use super::is_digest;
+
 /// First words that make a text a command, whose other words are no parts of a name.
 const CLIENTS: [&str; 14] = [
     "cosign", "crane", "crictl", "ctr", "docker", "from", "helm", "kubectl", "nerdctl", "ollama",
@@ -43,6 +45,15 @@ impl<'a> PastedText<'a> {
             };
         }
 
+        // docker reports the progress of a layer as `05cb6dab969d: Pull complete`.
+        let first = words.first().and_then(|word| word.strip_suffix(':'));
+        if let Some(layer) = first.filter(|word| is_digest(word)) {
+            return Self {
+                reference: layer,
+                ..Self::default()
+            };
+        }
+
         let mut pasted = Self::default();
         let mut best = Likeness::None;
         for (option, word) in operands(&words) {
@@ -79,8 +90,18 @@ impl<'a> PastedText<'a> {
 fn operands<'a>(words: &[&'a str]) -> Vec<(Option<&'a str>, &'a str)> {
     let mut operands = Vec::new();
     let mut option = None;
+    let sets_image = words
+        .array_windows::<2>()
+        .any(|pair| *pair == ["set", "image"]);
     for word in words {
-        if !word.starts_with('-') {
+        // `kubectl set image` takes `CONTAINER=IMAGE`.
+        if sets_image
+            && !word.starts_with('-')
+            && let Some((_container, image)) = word.split_once('=')
+        {
+            option = None;
+            operands.push((Some("--image"), unquoted(image)));
+        } else if !word.starts_with('-') {
             operands.push((option.take(), unquoted(word)));
         } else if let Some((name, value)) = word.split_once('=') {
             option = None;
