@@ -251,7 +251,10 @@ fn an_image_shows_its_layers_labels_annotations_and_referrers() {
     assert_in_order(&by_digest.expect_status(200), &["docker pull", &digest]);
     let attached = format!("/ui/shop/api@{}", signature.root().digest);
     let attached = registry.client().get(&attached).expect_status(200);
-    assert_in_order(&attached, &["Attached to", &digest, "oras pull"]);
+    assert_in_order(
+        &attached,
+        &["Attached to", &digest, "oras cp --to-oci-layout"],
+    );
     registry.client().get("/ui/shop/api:v2").expect_status(404);
 }
 

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod deletion;
+mod offers;
 mod state;
 mod view;
 

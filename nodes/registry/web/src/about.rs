@@ -59,10 +59,13 @@ const DOCKER_MODEL: FactPointers = &[
 /// `None` for other content than images, charts and models, and for a malformed configuration.
 pub(crate) fn parse_config(kind: &ArtifactKind, bytes: &[u8]) -> Option<ImageConfig> {
     let pointers = match kind {
-        ArtifactKind::Image | ArtifactKind::Index | ArtifactKind::Other(_) => {
+        ArtifactKind::Image
+        | ArtifactKind::Index
+        | ArtifactKind::Nameless
+        | ArtifactKind::Other(_) => {
             return ImageConfig::parse(bytes).filter(|_| *kind == ArtifactKind::Image);
         }
-        ArtifactKind::HelmChart => CHART,
+        ArtifactKind::HelmChart | ArtifactKind::HelmLibrary => CHART,
         ArtifactKind::Model(ModelFormat::ModelPack) => MODEL_PACK,
         ArtifactKind::Model(ModelFormat::Ollama) => OLLAMA,
         ArtifactKind::Model(ModelFormat::Docker) => DOCKER_MODEL,
@@ -80,6 +83,7 @@ pub(crate) fn parse_config(kind: &ArtifactKind, bytes: &[u8]) -> Option<ImageCon
     });
     Some(ImageConfig {
         facts: facts.collect(),
+        is_library_chart: document.get("type").is_some_and(|kind| kind == "library"),
         ..ImageConfig::default()
     })
 }

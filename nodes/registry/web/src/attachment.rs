@@ -190,12 +190,14 @@ pub(crate) fn label(manifest: &PageManifest) -> String {
             1 => "Image",
             _ => "Image for several platforms",
         },
-        ArtifactKind::HelmChart => "Helm chart",
+        ArtifactKind::HelmChart | ArtifactKind::HelmLibrary => "Helm chart",
         ArtifactKind::Model(ModelFormat::Ollama) => "Model (Ollama)",
         ArtifactKind::Model(ModelFormat::ModelPack) => "Model (ModelPack)",
         ArtifactKind::Model(ModelFormat::Docker) => "Model (Docker)",
         ArtifactKind::Other(kind) if kind == BUILD_CACHE => "Build cache (BuildKit)",
-        ArtifactKind::Other(_) => return classify(manifest, manifest.layers.last()).1,
+        ArtifactKind::Nameless | ArtifactKind::Other(_) => {
+            return classify(manifest, manifest.layers.last()).1;
+        }
     };
     fixed.to_owned()
 }

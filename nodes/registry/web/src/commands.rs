@@ -31,7 +31,8 @@ pub(crate) fn usable_reference<'a>(
     mut tags: impl Iterator<Item = &'a Tag>,
     digest: &Digest,
 ) -> Reference {
-    let usable = tags.find(|tag| *kind != ArtifactKind::HelmChart || chart_version(tag).is_some());
+    let is_chart = matches!(kind, ArtifactKind::HelmChart | ArtifactKind::HelmLibrary);
+    let usable = tags.find(|tag| !is_chart || chart_version(tag).is_some());
     usable.map_or_else(
         || Reference::Digest(digest.clone()),
         |tag| Reference::Tag(tag.clone()),
@@ -69,7 +70,17 @@ pub(crate) fn pull_commands(
             ];
             vec![command("docker", "docker pull", "")]
         }
-        ArtifactKind::HelmChart => helm_commands(frame, name, reference),
+        ArtifactKind::HelmChart => helm_commands(frame, name, reference).into(),
+        ArtifactKind::HelmLibrary => {
+            let [_install, pull] = helm_commands(frame, name, reference);
+            vec![pull]
+        }
+        // `oras pull` would write nothing.
+        ArtifactKind::Nameless => {
+            let mut copy = command("oras", "oras cp --to-oci-layout", "--from-plain-http ");
+            copy.text.push_str(" artifact");
+            vec![copy]
+        }
         ArtifactKind::Model(ModelFormat::Ollama) if !suits_ollama => {
             commands.remark = Some(
                 "Ollama pulls only names of the form `HOST/NAMESPACE/MODEL:TAG`. To pull this model with Ollama, copy it to such a name.",
@@ -86,7 +97,7 @@ pub(crate) fn pull_commands(
     commands
 }
 
-fn helm_commands(frame: &Frame, name: &Name, reference: &Reference) -> Vec<PullCommand> {
+fn helm_commands(frame: &Frame, name: &Name, reference: &Reference) -> [PullCommand; 2] {
     let host = &frame.host;
     let mut chart = match reference.tag().and_then(chart_version) {
         Some(version) => format!("oci://{host}/{name} --version {version}"),
@@ -103,7 +114,7 @@ fn helm_commands(frame: &Frame, name: &Name, reference: &Reference) -> Vec<PullC
         format!("helm pull {chart}"),
     ];
     let client = "helm";
-    texts.map(|text| PullCommand { client, text }).into()
+    texts.map(|text| PullCommand { client, text })
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub(crate) struct ImageConfig {
     /// What the configuration of a chart or a model says about it.
     pub(crate) facts: Vec<ImageProperty>,
     pub(crate) history: Vec<BuildStep>,
+    pub(crate) is_library_chart: bool,
 }
 
 /// An entry of the history.
@@ -124,6 +125,7 @@ impl ImageConfig {
             labels: ImageProperty::all(labels),
             facts: Vec::new(),
             history: history.into_iter().map(BuildStep::from).collect(),
+            is_library_chart: false,
         })
     }
 }

@@ -60,6 +60,9 @@ To turn it on, write ui.enabled: true in the registry's configuration, or set RE
 If a proxy asks for the passwords, first make it protect /ui/ too.
 ";
 
+const AFTER_FAILED_FORM: &str =
+    " Reload this page to send the form again. If it has taken effect already, the page says so.";
+
 /// Why there is no view. Each becomes a page, or leads to one.
 #[derive(Debug, derive_more::From)]
 enum PageError {
@@ -308,7 +311,9 @@ fn failure(frame: &Frame, error: ErrorResponse) -> Response<Body> {
         StatusCode::NOT_FOUND => ("Not found", "There is nothing at this address.".to_owned()),
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
             let reason = detail.unwrap_or_else(|| "the registry is busy".to_owned());
-            ("Try again in a moment", format!("No answer now: {reason}."))
+            let is_form = !frame.related.is_empty();
+            let advice = if is_form { AFTER_FAILED_FORM } else { "" };
+            ("Try again in a moment", format!("No answer now: {reason}.{advice}"))
         }
         StatusCode::UNAUTHORIZED => (
             "Please log in",

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use roadstead_oci::Digest;
 use serde::Deserialize;
 
-use crate::config::{DeclaredPlatform, ImageProperty, creation_time};
+use crate::config::{DeclaredPlatform, ImageConfig, ImageProperty, creation_time};
 use crate::text::{NAME, shown};
 
 /// In an index, BuildKit gives attestations the platform `unknown/unknown`.
@@ -22,6 +22,10 @@ pub(crate) enum ArtifactKind {
     /// Images for several platforms.
     Index,
     HelmChart,
+    /// A chart that only other charts use. Its configuration tells, so only [`PageManifest::pulled_as`] gives this.
+    HelmLibrary,
+    /// An artifact whose layers have no file names, such as a signature. Only [`PageManifest::pulled_as`] gives this.
+    Nameless,
     Model(ModelFormat),
     /// Its artifact type.
     Other(String),
@@ -158,6 +162,16 @@ impl PageManifest {
     /// The manifests of an index, without attestations.
     pub(crate) fn platforms(&self) -> impl Iterator<Item = &ImageLink> + Clone {
         self.images.iter().filter(|image| !image.is_attestation)
+    }
+
+    pub(crate) fn pulled_as(&self, config: Option<&ImageConfig>) -> ArtifactKind {
+        let is_library = config.is_some_and(|config| config.is_library_chart);
+        let has_files = self.layers.iter().any(|layer| layer.title().is_some());
+        match &self.kind {
+            ArtifactKind::HelmChart if is_library => ArtifactKind::HelmLibrary,
+            ArtifactKind::Other(_) if !has_files => ArtifactKind::Nameless,
+            kind => kind.clone(),
+        }
     }
 
     /// The kind whose clients pull an index with this manifest as its first platform. Container engines refuse artifacts.

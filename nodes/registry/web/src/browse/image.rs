@@ -130,11 +130,12 @@ impl RepositoryReader {
             Some(first) => self.page_manifest(&first.digest).await?,
             None => None,
         };
-        image.pulled_as = first
-            .as_ref()
-            .map_or_else(|| manifest.kind.clone(), PageManifest::kind_of_its_index);
         let described = first.as_ref().unwrap_or(&manifest);
         image.config = self.image_config(described).await?;
+        image.pulled_as = match &first {
+            Some(platform) => platform.kind_of_its_index(),
+            None => manifest.pulled_as(image.config.as_ref()),
+        };
         image.about = About::new(
             &[&manifest.annotations, &described.annotations],
             image.config.as_ref(),

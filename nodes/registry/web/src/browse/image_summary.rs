@@ -154,7 +154,9 @@ impl RepositoryReader {
             || matches!(manifest.kind, ArtifactKind::Index | ArtifactKind::Other(_));
         summary.description = description(&manifest, config.as_ref()).or(summary.description);
         summary.expires = (!is_complete).then(|| Instant::now() + INCOMPLETE_FOR);
-        summary.kind.get_or_insert(manifest.kind);
+        summary
+            .kind
+            .get_or_insert_with(|| manifest.pulled_as(config.as_ref()));
         Ok(summary)
     }
 

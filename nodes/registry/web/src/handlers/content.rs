@@ -7,6 +7,7 @@ use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::{Name, Reference};
 
 use super::history::deleted_names;
+use super::images::deleted_at;
 use super::{PageError, Visit, Web};
 use crate::render;
 use crate::search_query::SearchQuery;
@@ -48,6 +49,10 @@ pub(super) async fn repositories(
         return Err(PageError::LoginNeeded);
     }
 
+    if is_over && query.wants_image() {
+        Box::pin(lead_to_deleted_image(visit, &query)).await?;
+    }
+
     let mut deleted = Vec::new();
     if is_empty && is_over && !query.name.is_empty() {
         deleted = Box::pin(deleted_names(visit, web, &query)).await.0;
@@ -76,6 +81,24 @@ pub(super) async fn repositories(
         list,
         may_push: may_push_example(visit),
     }))
+}
+
+/// The page of a deleted image says so, and links to its history. A failing pod names such an image.
+async fn lead_to_deleted_image(visit: &Visit, query: &SearchQuery) -> Result<(), PageError> {
+    let by_digest = query.digest.clone().map(Reference::Digest);
+    let Some(reference) = by_digest.or_else(|| query.tag.clone().map(Reference::Tag)) else {
+        return Ok(());
+    };
+
+    for name in query.exact_names() {
+        if visit.viewer().may_read(Some(&name))
+            && deleted_at(visit, &name, &reference).await?.is_some()
+        {
+            let image = reference.in_repository(&name);
+            return Err(PageError::Elsewhere(format!("/{image}")));
+        }
+    }
+    Ok(())
 }
 
 /// Leaves out the untagged images that the visitor may not list: a search completes the beginning of a digest.

@@ -1,21 +1,22 @@
 //! The views of a repository and of an image.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
 use roadstead_content::RegistryError;
 use roadstead_images::{BlockedContent, ChangeFilter, HistoryQuery};
+use roadstead_journal::JournalEntry;
 use roadstead_oci::{Digest, Name, Reference};
 use tokio::time::timeout;
 
 use super::history::{failed_restoration, undoable_deletions};
 use super::{PageError, Visit, Web, form};
 use crate::browse::{ROWS, RepositoryReader, TagQuery};
-use crate::render;
 use crate::search_query::{is_digest, tag_filter};
 use crate::views::blocked_image::BlockedImageView;
 use crate::views::image::{ImageContent, ImagePast, ImageView};
 use crate::views::repository::{ImageOrder, ImageSet, RepositoryView};
+use crate::{format, render};
 
 /// The date of an untagged image takes all of its repository. The page does without it after this time.
 const PAST_WITHIN: Duration = Duration::from_secs(5);
@@ -106,7 +107,18 @@ pub(super) async fn image(
     let index = visit.parameter("in").parse().ok();
     let reader = web.browser.reader(name);
     let shows_untagged = visit.shows_untagged(name);
-    let mut image = Box::pin(reader.image(reference, index.as_ref(), shows_untagged)).await?;
+    let image = Box::pin(reader.image(reference, index.as_ref(), shows_untagged)).await;
+    if matches!(image, Err(RegistryError::ManifestUnknown { .. }))
+        && let Some(time) = Box::pin(deleted_at(visit, name, reference)).await?
+    {
+        let age = format::age(visit.frame.now, time);
+        let image = reference.in_repository(name);
+        let text =
+            format!("{image} was deleted {age}. Its history shows whether it can be restored.");
+        return Err(PageError::Refused(StatusCode::NOT_FOUND, "Deleted", text));
+    }
+
+    let mut image = image?;
     if let Some(blocked) = blocked(&reader, &image).await? {
         return Ok(render(&BlockedImageView {
             frame: &visit.frame,
@@ -144,6 +156,26 @@ pub(super) async fn image(
         mirror: origin(visit, name),
         may_delete: visit.may_delete(name),
     }))
+}
+
+/// When a tag or an image was deleted that has not returned. `None` also if the visitor may not know.
+pub(super) async fn deleted_at(
+    visit: &Visit,
+    name: &Name,
+    reference: &Reference,
+) -> Result<Option<SystemTime>, RegistryError> {
+    if !visit.shows_untagged(name) {
+        return Ok(None);
+    }
+
+    let is_meant = |entry: &&JournalEntry| match reference {
+        Reference::Tag(tag) => entry.tag() == Some(tag),
+        Reference::Digest(digest) => entry.tag().is_none() && entry.former() == Some(digest),
+    };
+    let deletions = visit.backend().journal.read(name, None).await?.deletions();
+    let entries = deletions.iter().flat_map(|deletion| &deletion.outstanding);
+    let latest = entries.filter(is_meant).map(|entry| entry.at).max();
+    Ok(latest.map(SystemTime::from))
 }
 
 async fn past_of(visit: &Visit, name: &Name, digest: &Digest) -> Result<ImagePast, RegistryError> {
