@@ -1,20 +1,22 @@
 # shellcheck shell=bash source=tests/cases/guides/reader.sh
 source /guide/reader.sh
 
-# Each side has a storage of its own.
+# Each side has a storage of its own. The other side's is empty at first.
 cross() {
     stop
-    mv /var/lib/registry /var/lib/this
-    mv /var/lib/other /var/lib/registry
-    mv /var/lib/this /var/lib/other
+    cp --archive "$storage" /srv/this
+    start_anew
+    [ ! -e /srv/other ] || cp --archive /srv/other/. "$storage"
+    rm --recursive --force /srv/other
+    mv /srv/this /srv/other
     restart
 }
 roadstead() {
-    if [ "$1 ${2:-}" = "import /media/usb/march" ]; then cross; fi
-    "${as_registry[@]}" roadstead "$@"
+    if [ "$1 ${2:-}" = "import march" ]; then cross; fi
+    # The page's advice for the package.
+    if [ "$1 $installation" = "import package" ]; then runuser -u roadstead -- roadstead "$@"; else command roadstead "$@"; fi
 }
 
-install --directory --owner roadstead --group roadstead /var/lib/other /media/usb
 configure
 first=$(push team/app:v1)
 push team/app:latest
@@ -22,13 +24,12 @@ push other/app:v1
 follow top
 same "$(crane catalog "$registry") $(tags team/app) $(digest team/app:v1)" "team/app v1 $first"
 
-install -D /media/usb/march/index.json march/index.json
 cross
 second=$(push team/app:v2)
 follow later-exports
-same "$(find /media/usb/april -size +50k | wc --lines)" 2
+same "$(find april -size +50k | wc --lines)" 2
 cross
-roadstead import /media/usb/april --config config.yml
+roadstead import april
 same "$(digest team/app:v2)" "$second"
 
 crane pull "$registry/team/app:v2" saved.tar
@@ -37,8 +38,7 @@ same "$(tags vendor/team/app)" v2
 
 # The export is the other side's, and the registry a new one.
 oras() {
-    stop
-    rm --recursive /var/lib/registry/*
+    start_anew
     restart
     command oras "$@"
 }

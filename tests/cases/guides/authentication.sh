@@ -1,9 +1,9 @@
 # shellcheck shell=bash source=tests/cases/guides/reader.sh
 source /guide/reader.sh
 
-follow_typing top
-settings+=$'\n'$(yaml top.2)
+require_login
 configure
+follow_typing top
 denied push team/app:v1
 log_in ann ann-secret
 for name in team/app private/ann/app docs/manual public/app; do push "$name:v1"; done
@@ -22,15 +22,15 @@ digest public/app:v1
 denied push public/app:v2
 
 configure
-token=$(roadstead token create laptop --owner bob --expires 1d --config config.yml)
+token=$(roadstead token create laptop --owner bob --expires 1d)
 log_in bob "$token"
 digest team/app:v1
 follow when-someone-leaves
 denied digest team/app:v1
-grep --quiet '^# removed user' /etc/roadstead/htpasswd
+grep --quiet '^# removed user' $etc/htpasswd
 
 settings=${settings%%$'\nauth:'*}
-cp ca.crt /etc/roadstead/auth.pem
+cp ca.crt $etc/auth.pem
 configure token-server
 curl --silent --include "https://$registry/v2/" >/guide/out
 printed "Bearer realm=\"https://auth.example.com/token\",service=\"$registry\""

@@ -1,9 +1,9 @@
 # shellcheck shell=bash source=tests/cases/guides/reader.sh
 source /guide/reader.sh
 
-settings=$'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}'
-roadstead htpasswd -bc /etc/roadstead/htpasswd ann ann-secret >/guide/out 2>&1
-chown roadstead /etc/roadstead/htpasswd
+settings=
+$program htpasswd -bc $etc/htpasswd ann ann-secret >/guide/out 2>&1
+give_to_registry $etc/htpasswd
 configure top
 log_in ann ann-secret
 

@@ -50,7 +50,7 @@ cosign() {
 follow sign-images-with-cosign
 printed "The signatures were verified against the specified public key"
 
-secret=$(roadstead token create laptop --owner ann --expires 1d --config config.yml)
+secret=$(roadstead token create laptop --owner ann --expires 1d)
 echo "$secret" >token
 follow list-inspect-retag-and-copy-with-crane
 same "$(digest prod/app:v1)" "$(digest team/app:stable)"
@@ -58,13 +58,3 @@ same "$(digest prod/app:v1)" "$(digest team/app:stable)"
 echo notes >notes.txt
 follow other-files-with-oras
 cosign verify --key cosign.pub --insecure-ignore-tlog "$registry/prod/app:v1" &>/guide/out
-
-follow ci
-REGISTRY_TOKEN=$(grep --only-matching 'roadstead_[[:alnum:]_-]*' /guide/out)
-export REGISTRY_TOKEN
-git init --quiet job
-cd job
-printf 'FROM app\nLABEL job=1\n' >Dockerfile
-git -c user.name=ann -c user.email=ann@example.com commit --quiet --allow-empty --message Build
-follow ci.2
-digest "team/app:$(git rev-parse --short HEAD)"

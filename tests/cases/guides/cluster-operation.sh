@@ -9,7 +9,8 @@ for n in 1 2 3 4; do
 done
 roadstead htpasswd -bc /guide/htpasswd ann ann-secret >/guide/out 2>&1
 log_in ann ann-secret
-echo "REGISTRY_CLUSTER_SECRET=$(openssl rand -base64 32)" >/etc/roadstead/cluster.env
+REGISTRY_CLUSTER_SECRET=$(openssl rand -base64 32)
+export REGISTRY_CLUSTER_SECRET
 cat >/etc/roadstead/config.yml <<END
 version: 0.1
 storage: {filesystem: {rootdirectory: /var/lib/registry}}
@@ -18,7 +19,7 @@ cluster: {machines: ['reg-1:7001', 'reg-2:7002', 'reg-3:7003']}
 END
 
 start_machine() {
-    env "$(cat /etc/roadstead/cluster.env)" REGISTRY_CLUSTER_SELF="reg-$1:700$1" REGISTRY_METADATA_DIR="/srv/member-$1" \
+    REGISTRY_CLUSTER_SELF="reg-$1:700$1" REGISTRY_METADATA_DIR="/srv/member-$1" \
         REGISTRY_HTTP_ADDR="reg-$1:5000" roadstead serve /etc/roadstead/config.yml >>/guide/log 2>&1 3>&- &
     machines[$1]=$!
 }

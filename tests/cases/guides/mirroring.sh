@@ -5,14 +5,12 @@ start_upstream
 old=$(push library/nginx:1.26 registry-1.docker.io)
 new=$(push library/nginx:1.27 registry-1.docker.io)
 
-yaml top >config.yml
-restart
-same "$(crane digest localhost:5000/library/nginx:1.26)" "$old"
+configure top
+same "$(digest library/nginx:1.26)" "$old"
 
-stop
-rm --recursive /var/lib/registry/*
-roadstead htpasswd -bc /etc/roadstead/htpasswd ann ann-secret >/guide/out 2>&1
-chown roadstead /etc/roadstead/htpasswd
+start_anew
+$program htpasswd -bc $etc/htpasswd ann ann-secret >/guide/out 2>&1
+give_to_registry $etc/htpasswd
 configure several-upstreams
 denied push team/app:v1
 for prefix in docker.io ghcr.io registry.k8s.io partner; do same "$(digest $prefix/library/nginx:1.27)" "$new"; done

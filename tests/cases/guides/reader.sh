@@ -1,8 +1,12 @@
 # shellcheck shell=bash
 # The functions of the pages' scripts, and their surroundings: a directory, host names, and a certificate for these.
-# The scripts run as root on an isolated machine; the registry runs as the user roadstead.
+# The scripts run as root on an isolated machine. Their argument names a script in `installations`.
 set -Eeuo pipefail
 exec 3>&2
+installation=$1
+# shellcheck source=tests/cases/guides/installations/compose.sh
+source "/guide/installations/$installation.sh"
+config=$etc/config.yml
 trap 'echo "failed in line $LINENO of ${BASH_SOURCE[0]}: $BASH_COMMAND" >&3' ERR
 trap '[ $? = 0 ] || { cat /guide/out; grep --invert-match "level=info\|HTTP/" /guide/log | tail --lines 20; } >&3 2>&3' EXIT
 
@@ -10,11 +14,8 @@ registry=registry.example.com
 # The address of the other registries, and that of the other services.
 upstream=127.0.0.2
 service=127.0.0.3
-as_registry=(setpriv --reuid roadstead --regid roadstead --clear-groups)
-# The settings that a page takes for granted.
-settings="version: 0.1
-storage: {filesystem: {rootdirectory: /var/lib/registry}, delete: {enabled: true}}
-http: {addr: '192.168.1.177:443', tls: {certificate: /guide/domain.crt, key: /guide/domain.key}}"
+# The settings that a page takes for granted, beside those of the installation.
+settings="http: {addr: '192.168.1.177:443', tls: {certificate: /guide/domain.crt, key: /guide/domain.key}}"
 
 # follow BLOCK: runs its commands in this shell. All must succeed.
 follow() {
@@ -23,14 +24,9 @@ follow() {
     source "/guide/blocks/$1.sh" </dev/null >/guide/out 2>&1
 }
 
-# follow_serving BLOCK: for a block whose last command starts the registry, which goes on running.
-follow_serving() {
-    stop
-    echo "$1" >>/guide/seen
-    : >/guide/log
-    "${as_registry[@]}" bash -euc "$(sed '$s/^/exec env /' "/guide/blocks/$1.sh")" >>/guide/log 2>&1 3>&- &
-    server=$!
-    eventually is_listening
+# follow_with_package BLOCK: for a block that its page gives only for the package.
+follow_with_package() {
+    if [ "$installation" = package ]; then follow "$1"; else cannot "$1" "it is for the package"; fi
 }
 
 # follow_typing BLOCK: runs them in a terminal, where ann answers the questions for her name and password.
@@ -96,46 +92,39 @@ fail() {
     exit 1
 }
 
-# configure [BLOCK...]: restarts the registry with these blocks beside the settings.
+# configure [BLOCK...]: restarts the registry with the installation's file, the settings, and these blocks.
 configure() {
     local block
-    echo "$settings" >config.yml
-    for block; do yaml "$block" >>config.yml; done
+    stop
+    cp /guide/installed.yml "$config"
+    add_settings <<<"$settings"
+    for block; do yaml "$block" | add_settings; done
     restart
+}
+
+# Adds the settings on standard input to the file. A key without a value is removed.
+add_settings() {
+    /usr/bin/python3 /guide/merge.py "$config"
 }
 
 restart() {
     stop
-    roadstead check --config config.yml >/guide/out 2>&1
+    roadstead check </dev/null >/guide/out 2>&1
     : >/guide/log
-    "${as_registry[@]}" roadstead serve config.yml >>/guide/log 2>&1 3>&- &
-    server=$!
+    start
     eventually is_listening
 }
 
 is_listening() {
-    kill -0 "$server" || fail "the registry has ended"
+    is_running || fail "the registry has ended"
     grep --quiet "listening on" /guide/log
-}
-
-stop() {
-    [ -z "${server:-}" ] || { kill "$server" && wait "$server"; }
-    server=
-}
-
-# From now on, the program runs as the registry's user, for pages that ask for that.
-become_registry_user() {
-    # shellcheck disable=SC2317 # The blocks call it.
-    roadstead() {
-        "${as_registry[@]}" roadstead "$@"
-    }
 }
 
 # Adds the login of ann to the settings.
 require_login() {
-    roadstead htpasswd -bc /guide/htpasswd ann ann-secret >/guide/out 2>&1
-    chown roadstead /guide/htpasswd
-    settings+=$'\nauth: {htpasswd: {realm: Registry, path: /guide/htpasswd}}'
+    $program htpasswd -bc $etc/htpasswd ann ann-secret >/guide/out 2>&1
+    give_to_registry $etc/htpasswd
+    settings+=$'\nauth: {htpasswd: {realm: Registry, path: /etc/roadstead/htpasswd}}'
 }
 
 # log_in USER PASSWORD [HOST]
@@ -163,6 +152,8 @@ tags() {
 
 # Lets the registry's docker clients trust its certificate. The engine reads /etc/hosts again after five seconds.
 trust_in_docker() {
+    # Without an engine, `docker login` asks the registry itself.
+    [ "$installation" != package ] || return 0
     install -D ca.crt "/etc/docker/certs.d/$registry/ca.crt"
     eventually docker_knows "$registry"
 }
@@ -173,7 +164,7 @@ docker_knows() {
 
 # Starts a registry in place of Docker Hub and the others. Everyone may pull, and the user NAME may push.
 start_upstream() {
-    roadstead htpasswd -bc /guide/upstream-users NAME ACCESS_TOKEN >/guide/out 2>&1
+    $program htpasswd -bc /guide/upstream-users NAME ACCESS_TOKEN >/guide/out 2>&1
     cat >/guide/upstream.yml <<END
 version: 0.1
 storage: inmemory
@@ -184,7 +175,7 @@ access:
     - {repositories: ['**'], users: [NAME], actions: ['*']}
     - {repositories: ['**'], anonymous: true, actions: [pull]}
 END
-    roadstead serve /guide/upstream.yml >/guide/upstream.log 2>&1 3>&- &
+    $program serve /guide/upstream.yml >/guide/upstream.log 2>&1 3>&- &
     eventually grep --quiet "listening on" /guide/upstream.log
     log_in NAME ACCESS_TOKEN registry-1.docker.io
 }
@@ -222,16 +213,17 @@ set_up() {
     for address in "${!hosts[@]}"; do echo "$address ${hosts[$address]}" >>/etc/hosts; done
     names="${hosts[*]}"
     touch /guide/out /guide/log
-    useradd --system roadstead
-    install --directory --owner roadstead --group roadstead /var/lib/registry /srv/guide
-    mkdir --parents /etc/roadstead
+    mkdir --parents /srv/guide
     cd /srv/guide
     echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
     openssl req -x509 "${key[@]}" -subj /CN=authority -keyout /guide/ca.key -out ca.crt 2>/guide/out
     openssl req -x509 "${key[@]}" -subj "/CN=$registry" -keyout /guide/domain.key -out /guide/domain.crt -CA ca.crt \
         -CAkey /guide/ca.key -addext basicConstraints=CA:FALSE -addext "subjectAltName=DNS:${names// /,DNS:}" 2>/guide/out
-    chown roadstead /guide/domain.key
+    cp ca.crt /guide/ca.crt
     export NO_COLOR=1 SSL_CERT_FILE="$PWD/ca.crt" CURL_CA_BUNDLE="$PWD/ca.crt"
+
+    install_registry
+    give_to_registry /guide/domain.key
 }
 
 set_up

@@ -2,7 +2,7 @@
 source /guide/reader.sh
 
 us=us.$registry
-roadstead htpasswd -bc us-users eu SECRET >/guide/out 2>&1
+$program htpasswd -bc us-users eu SECRET >/guide/out 2>&1
 cat >us.yml <<END
 version: 0.1
 storage: {filesystem: {rootdirectory: /srv/us}, delete: {enabled: true}}
@@ -10,13 +10,13 @@ http: {addr: '$upstream:443', tls: {certificate: /guide/domain.crt, key: /guide/
 auth: {htpasswd: {realm: US, path: us-users}}
 replication: {site: us}
 END
-roadstead serve us.yml >/guide/us.log 2>&1 3>&- &
+$program serve us.yml >/guide/us.log 2>&1 3>&- &
 eventually grep --quiet "listening on" /guide/us.log
 log_in eu SECRET $us
 copied=$(push team/app:1.2 $us)
 push team/app:old $us
 
-status_has() { grep "$1" <<<"$(roadstead replication status --config config.yml 2>&1 || true)"; }
+status_has() { grep "$1" <<<"$(roadstead replication status 2>&1 || true)"; }
 has_tags() { [ "$(tags team/app)" = "$1" ]; }
 is_at() { [ "$(digest "team/app:$1")" = "$2" ]; }
 
@@ -49,7 +49,7 @@ eventually is_at v1 "$release"
 crane delete $us/team/app:old
 push team/app:new $us
 eventually has_tags "1.2 latest new old v1"
-sed --in-place '/team\/\*\*/s/}$/, deletions: follow}/' config.yml
+yaml top | sed '/team\/\*\*/s/}$/, deletions: follow}/' | add_settings
 restart
 eventually status_has "replication confirm"
 same "$(tags team/app)" "1.2 latest new old v1"

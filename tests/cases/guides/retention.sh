@@ -9,7 +9,7 @@ tag_new() {
 
 configure top
 # The week has passed.
-sed --in-place s/168h/1ms/ config.yml
+sed --in-place 's/within: 7d/within: 1ms/' "$config"
 restart
 tag_new ci/app latest v1 pr-{1..7}
 follow top.2
@@ -18,39 +18,26 @@ follow top.3
 same "$(tags ci/app)" "latest pr-1 pr-3 pr-4 pr-5 pr-6 pr-7 v1"
 
 configure rules
-tag_new apps/web v1.0 v2.0 v3.0 latest stable
-roadstead retention run --config config.yml
-same "$(tags apps/web)" "latest stable v1.0 v2.0 v3.0"
-
-configure rules.2
-sed --in-place s/24h/1ms/ config.yml
+sed --in-place 's/within: 24h/within: 1ms/' "$config"
 restart
 tag_new ci/tool latest v1 test
-roadstead retention run --config config.yml
+roadstead retention run
 same "$(tags ci/tool)" "latest v1"
 
-configure rules.3
+configure rules.2
 tag_new web/app v1.0 v2.0-rc1 v2.0-rc2 main
 tag_new web/cache a b c
-roadstead retention run --config config.yml
+roadstead retention run
 same "$(tags web/app)" "main v1.0 v2.0-rc2"
 same "$(tags web/cache)" "b c"
 
-configure rules.4
-tag_new copies/app old new
-roadstead retention run --config config.yml
-same "$(tags copies/app)" "new old"
-
-configure freed-space
-roadstead retention run --config config.yml
-
 configure build-caches
-roadstead retention run --config config.yml
+roadstead retention run
 
 # Pods need a kubelet, so this stands for a cluster with images of this registry and of another.
 kubectl() {
     echo -n "$registry/ci/app@$(digest ci/app:pr-1) docker.io/library/nginx@$(digest ci/app:v1)"
 }
-configure images-in-use.2
+configure
 follow images-in-use
 printed "^1 image marked as in use"

@@ -13,8 +13,8 @@ export DIGEST
 follow find-an-image
 printed "^REPOSITORY +IMAGE +FOUND AS +LAST PULL +PLATFORMS +TAGS" "^team/app +${poisoned:7:12} +layer .* v1$"
 
-yaml block-an-image | sed --regexp-extended "s/sha256:[0-9a-f]{64}/$poisoned/" >>config.yml
-kill -HUP "$server"
+yaml block-an-image | sed --regexp-extended "s/sha256:[0-9a-f]{64}/$poisoned/" | add_settings
+reload
 eventually grep --quiet "blocked digests reloaded" /guide/log
 refused "DENIED.*Steals credentials" crane manifest "$registry/team/app:v1"
 eventually grep --quiet audit=blocked /guide/log

@@ -2,10 +2,12 @@
 source /guide/reader.sh
 
 require_login
-become_registry_user
 configure
 trust_in_docker
 follow top
+REGISTRY_TOKEN=$(grep ^roadstead_ /guide/out)
+export REGISTRY_TOKEN
+follow top.2
 printed "Login Succeeded"
 push team/app:v1
 denied push other/app:v1
@@ -43,7 +45,7 @@ start_service
 openssl genrsa -out /guide/issuer.key 2048
 modulus=$(openssl rsa -in /guide/issuer.key -noout -modulus | cut --delimiter = --fields 2 | basenc --base16 --decode | base64url)
 echo "{\"keys\": [{\"kty\": \"RSA\", \"kid\": \"key\", \"e\": \"AQAB\", \"n\": \"$modulus\"}]}" |
-    tee /guide/www/keys >/etc/roadstead/cluster.json
+    tee /guide/www/keys >$etc/cluster.json
 install -D /dev/stdin /guide/www/.well-known/openid-configuration <<<"{\"issuer\": \"$github\", \"jwks_uri\": \"$github/keys\"}"
 token=$(identity_token "{iss: \"$github\", repository: \"acme/app\", ref: \"refs/heads/main\"}")
 echo "{\"value\": \"$token\"}" >/guide/www/token
@@ -67,12 +69,15 @@ account=/var/run/secrets/kubernetes.io/serviceaccount
 install -D ca.crt $account/ca.crt
 echo account >$account/token
 install -D /guide/www/keys /guide/www/openid/v1/jwks
-sed --in-place /cluster.json/d config.yml
-yaml identity-tokens-of-ci-systems.4 | sed 's/^/      /' >>config.yml
+[ "$installation" != compose ] || add_volume "$account:$account"
+{
+    yaml identity-tokens-of-ci-systems | grep --invert-match cluster.json
+    yaml identity-tokens-of-ci-systems.4 | sed 's/^/      /'
+} | add_settings
 restart
 eventually push cache/app:v2
 grep --quiet '"/openid/v1/jwks", "authorization": "Bearer account"' /guide/requests
 
 roadstead token create soon --repositories app --actions pull --expires 13d >/guide/out 2>&1
 follow renewal.2
-same "$(cut --delimiter ' ' --fields 1 /guide/out)" soon
+same "$(grep --extended-regexp '^[^ ]+ [0-9-]+T' /guide/out | cut --delimiter ' ' --fields 1)" soon

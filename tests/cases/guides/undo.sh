@@ -26,5 +26,11 @@ DIGEST=$(push team/app:leaked)
 layer=$(crane manifest "$registry/team/app:leaked" | jq --raw-output '.layers[0].digest')
 crane delete "$registry/team/app@$second"
 follow remove-a-leaked-secret
-same "$(find /var/lib/registry -path "*/blobs/*/${layer#*:}/data")" ""
+same "$(find "$storage" -path "*/blobs/*/${layer#*:}/data")" ""
 roadstead restore "team/app@$second" >/guide/out
+
+crane delete "$registry/team/app:v2"
+layer=$(crane manifest "$registry/team/app@$second" | jq --raw-output '.layers[0].digest')
+follow delete.2
+same "$(find "$storage" -path "*/blobs/*/${layer#*:}/data")" ""
+crane validate --remote "$registry/team/app:latest"
