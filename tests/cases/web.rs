@@ -110,13 +110,16 @@ impl Visitor {
         call.header("cookie", &self.cookie).send()
     }
 
-    /// Sends a form with the token and the id of the page that has it.
+    /// Sends a form with the token of its page, and with the id if the page has one, as a browser does.
     #[track_caller]
     pub(crate) fn submit(&self, page: &Answer, path: &str, fields: &[(&str, &str)]) -> Answer {
         let token = token_in(page);
-        let id = between(page, "name=\"form\" value=\"", '"');
-        let fields: Vec<(&str, &str)> = [("token", token.as_str()), ("form", id.as_str())]
-            .into_iter()
+        let id_field = "name=\"form\" value=\"";
+        let has_id = page.text().contains(id_field);
+        let id = has_id.then(|| between(page, id_field, '"'));
+
+        let fields: Vec<(&str, &str)> = std::iter::once(("token", token.as_str()))
+            .chain(id.as_deref().map(|id| ("form", id)))
             .chain(fields.iter().copied())
             .collect();
         self.post(path, &fields, &[])
